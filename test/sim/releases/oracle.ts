@@ -285,15 +285,15 @@ export class Oracle {
     const hasFlaw = (each: Version | undefined): boolean => each !== undefined && isFlawed(each)
     const isRepair =
       plan.odd[node] === 'faulty' ||
-      // A replacement has no working version until it has started.
-      nowMs < (earlier[0]?.atMs ?? 0) + 10_000 ||
+      // A replacement has no working version until all its parts have started, and those start in any order.
+      plan.parts.some((part) =>
+        earlier.every((each) => each.version.part !== part || nowMs < each.atMs + 10_000),
+      ) ||
       // A box that was drained after a restore runs nothing.
       (this.#hasRestored && plan.steps.some((step) => step.do === 'drain' && step.node === node)) ||
       // A box has stopped its own tasks after a restore, and their successors wait for a job that hangs.
       (this.#hasRestored && last.flaw === 'hang') ||
-      plan.parts.some(
-        (part) => lastOf(part) === undefined || (part.kind === 'server' && hasFlaw(lastOf(part))),
-      ) ||
+      plan.parts.some((part) => part.kind === 'server' && hasFlaw(lastOf(part))) ||
       (version.number < last.number && (returnSinceMs > 0 || this.#hasSeenFlaw))
     const isOpen = nowMs < (this.#openAtMs.get(node) ?? -Infinity) + 60_000
     // A box that has lost its power or its link, or was paused, after its admission finishes when it returns.

@@ -1686,4 +1686,21 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], flaw: 'missing', isGuarded: true },
     ],
   },
+  'a replacement that lacks a service takes the release outside its window': {
+    isFleet: true,
+    isMetered: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    windows: { b: 1, c: 1, d: 0, a: 1 },
+    steps: [
+      { do: 'release', keys: ['web'] },
+      { do: 'calm' },
+      { do: 'release', keys: ['db', 'web'], isGuarded: true },
+      { do: 'replace', node: 'c' },
+    ],
+  },
 }
