@@ -147,6 +147,19 @@ export class World extends Site implements Evidence {
     return this.isOn(node) && !this.repairs.has(node)
   }
 
+  /** Reports whether a release may drive a replica off an odd node while its host port is taken on all others but one. */
+  #needsEachUsualNode(): boolean {
+    const { parts, steps, nodes } = this.plan
+    const mayGrow = steps.some((step) => step.do === 'scale' || 'grown' in step)
+    return (
+      steps.some((step) => 'demand' in step) &&
+      parts.some(
+        ({ hasHostPort, replicas }) =>
+          hasHostPort && replicas !== undefined && (mayGrow || replicas === nodes.length),
+      )
+    )
+  }
+
   #later(node: string, forS: number, run: () => unknown): void {
     this.repairs.set(node, { atMs: this.nowMs + forS * 1_000, run })
   }
@@ -205,6 +218,8 @@ export class World extends Site implements Evidence {
         return this.#later(action.node, action.forS, cluster.switchOff(action.node))
       case 'drain':
       case 'pause':
+        // By rule 2, a release fails if only a drained node could take a replica.
+        if (action.do === 'drain' && this.#needsEachUsualNode()) return false
         this.#setNode(action.node, { availability: action.do })
         return this.#later(
           action.node,
