@@ -342,11 +342,8 @@ function followWaits(
     if (other.type !== 'blocked') continue
     excusedAtMs = Math.min(excusedAtMs, other.excusedAtMs)
     const further = 'awaited' in other.obstacle ? other.obstacle.awaited : []
-    // On a box, a service that has the room of its dependency goes first, so the two do not block each other.
-    const isSwapped =
-      first.includes(each) &&
-      other.obstacle.type !== state.obstacle.type &&
-      isOnEachNode(each.service.spec.labels)
+    // A service that has the room of its dependency goes first, so the two do not block each other.
+    const isSwapped = first.includes(each) && other.obstacle.type !== state.obstacle.type
     for (const next of further)
       if (!isSwapped || keyOf(next.slot) !== keyOf(state.slot)) awaited.set(keyOf(next.slot), next)
   }

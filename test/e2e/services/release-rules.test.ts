@@ -100,6 +100,16 @@ for (const [node, runtime] of runtimes) {
     const late = { depends_on: { job: { condition: 'service_completed_successfully' } } }
     await site.mustDeploy({ services: { job, a: part('a2', 0.2, late), b: part('b2', 0.6) } })
     t.same(site.starts.slice(2).sort(), [`${node} a2`, `${node} b2`, `${node} job`])
+    const healthcheck = { test: ['CMD', 'true'], interval: '1s' }
+    const client = { depends_on: { a: { condition: 'service_healthy' } } }
+    await site.mustDeploy({
+      services: { a: part('a3', 0.6, { healthcheck }), b: part('b3', 0.2, client) },
+    })
+    t.same(
+      site.starts.filter((each) => / [ab]3$/.test(each)),
+      [`${node} b3`, `${node} a3`],
+      'a service that has the room of its dependency goes first',
+    )
   })
 
   t.test(`rule 9: a long restart delay makes a periodic job on ${runtime}`, async (t) => {

@@ -196,10 +196,10 @@ function drawRelease(draw: Draw, { parts, odd, isTight }: Setting): Release {
     return { do: 'release', keys: [], grown: 'web', ...flags }
   const servers = parts.filter(({ kind }) => kind === 'server').map(({ key }) => key)
   if (often(draw, 'room', 0.6, 0)) {
-    // On a site, a part cannot make room for a part that it waits for, and so precedes the part that grows.
+    // The first part shrinks. Usually, the part that grows depends on it.
     const at = dice.whole(0, servers.length - 2)
     const keys = [servers[at] ?? '', dice.of(servers.slice(at + 1))]
-    if (isFleet && dice.chance(0.3)) keys.reverse()
+    if (dice.chance(0.3)) keys.reverse()
     return { do: 'release', keys, isShifting: true, ...flags }
   }
   const web = parts.filter(({ key }) => key === 'web')

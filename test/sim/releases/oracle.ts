@@ -330,19 +330,6 @@ export class Oracle {
     const reservedGiB = versions.reduce((sum, { memoryGiB }) => sum + memoryGiB, 0)
     const demands = versions.flatMap((each) => each.demands)
     if (!world.isOn(node) || reservedGiB > world.memoryGiBOf(node)) return false
-    // On a site, a part cannot use the room of a part that waits for it.
-    const growthOf = ({ part, memoryGiB }: Version): number =>
-      memoryGiB -
-      (world.runs.findLast((each) => each.node === node && each.version.part === part)?.version
-        .memoryGiB ?? memoryGiB)
-    const grown =
-      world.plan.isTight && !world.plan.isFleet ? versions.filter((each) => growthOf(each) > 0) : []
-    if (
-      grown.some(({ part: { key } }) =>
-        versions.some((each) => each.part.needs[key] && growthOf(each) < 0),
-      )
-    )
-      return false
     switch (world.plan.odd[node]) {
       case 'arm':
         return !demands.includes('amd64')

@@ -1703,4 +1703,37 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'replace', node: 'c' },
     ],
   },
+  'overlapping releases on a site can need the room of a waiting service': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'api', kind: 'server', needs: {} },
+      {
+        key: 'web',
+        kind: 'server',
+        needs: { db: 'started', migrate: 'completed', api: 'healthy' },
+        memoryGiB: 2,
+      },
+      { key: 'cache', kind: 'server', needs: {} },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web', 'cache'], isShifting: true, thenS: 1 },
+      { do: 'release', keys: ['db', 'api'], isShifting: true },
+    ],
+  },
+  'a client goes first on each node, although its turn precedes that of its dependency': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 8 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, memoryGiB: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [{ do: 'calm' }, { do: 'release', keys: ['web', 'db'], isShifting: true }],
+  },
 }

@@ -173,8 +173,7 @@ export class World extends Site implements Evidence {
       case 'repeat':
         return this.#deployFiles()
       case 'revert':
-        // On a site, the reverse of a shift can need the room of a part that waits for the growing one.
-        if (this.#earlier === undefined || (this.plan.isTight && !this.plan.isFleet)) return false
+        if (this.#earlier === undefined) return false
         this.files = new Map(this.#earlier)
         return this.#deployFiles()
       case 'promote':

@@ -903,32 +903,26 @@ t.test('a slot that was crashing when its node left does not prove its version',
   t.same([type, failure], ['absent', undefined], 'the crashes of another version')
 })
 
-t.test(
-  'on a box, a dependency and the service that has its room do not block each other',
-  async (t) => {
-    for (const [base, expected] of [
-      [fleet, ['blocked room', 'blocked dependency']],
-      [everywhere, ['blocked unfit excused', 'blocked dependency excused']],
-    ]) {
-      const database = needing(withSpec(db, { labels: base.spec.labels }), 6)
-      const client = needing(
-        withSpec(base, { labels: { ...base.spec.labels, 'skep.depends-on': 'db:healthy' } }),
-        2,
-      )
-      const objects = [
-        database,
-        client,
-        running(needing(oldOf(client), 6), 99),
-        held(client),
-        refused(database),
-      ]
-      t.same(
-        [database, client].map((each) => describe(stateOf(each, objects))),
-        expected,
-      )
-    }
-  },
-)
+t.test('a dependency and the service that has its room do not block each other', async (t) => {
+  for (const base of [fleet, everywhere]) {
+    const database = needing(withSpec(db, { labels: base.spec.labels }), 6)
+    const client = needing(
+      withSpec(base, { labels: { ...base.spec.labels, 'skep.depends-on': 'db:healthy' } }),
+      2,
+    )
+    const objects = [
+      database,
+      client,
+      running(needing(oldOf(client), 6), 99),
+      held(client),
+      refused(database),
+    ]
+    t.same(
+      [database, client].map((each) => describe(stateOf(each, objects))),
+      ['blocked room', 'blocked dependency'],
+    )
+  }
+})
 
 t.test('on a box, other waits of the service that has the room still count', async (t) => {
   const onBox = (of, needs?: string) =>
