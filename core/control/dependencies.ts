@@ -38,6 +38,7 @@ import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
+import { findCycle } from './dependency-cycle.ts'
 import { expectedUntilMs, longPatienceMs, patienceMs } from './patience.ts'
 import type { TaskSlot } from './slots.ts'
 import { slotsOf } from './slots.ts'
@@ -225,43 +226,6 @@ function waitOn(
   if (nextRunMs !== undefined)
     return { type: 'next-run', service, condition, time: formatTime(nextRunMs) }
   return { type: 'dependency', service, condition, ...defined({ reason }) }
-}
-
-/**
- * Returns a dependency cycle that starts and finishes with the named service, or undefined if there
- * is no cycle.
- */
-export function findCycle(
-  view: Pick<View, 'named'>,
-  name: string,
-  dependencies: readonly Dependency[],
-): readonly string[] | undefined {
-  // The search is iterative, because a chain of dependencies may have thousands of services.
-  const namedBy = new Map<string, string>()
-  const found = [{ by: name, dependencies }]
-  for (const each of found) {
-    for (const { service } of each.dependencies) {
-      if (service === name) return [...trailTo(each.by, name, namedBy), name]
-      if (namedBy.has(service)) continue
-      namedBy.set(service, each.by)
-      const labels = view.named('service', service)?.spec.labels ?? {}
-      found.push({ by: service, dependencies: knownDependencies(labels) })
-    }
-  }
-  return undefined
-}
-
-function trailTo(
-  last: string,
-  first: string,
-  namedBy: ReadonlyMap<string, string>,
-): readonly string[] {
-  const trail = [last]
-  for (let at = last; at !== first; ) {
-    at = namedBy.get(at) ?? first
-    trail.push(at)
-  }
-  return trail.reverse()
 }
 
 /**

@@ -4,7 +4,7 @@
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
-import { findCycle } from '../../../core/control/dependencies.ts'
+import { findCycle } from '../../../core/control/dependency-cycle.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import { putSpec } from '../../../core/control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../../../core/object/dependency.ts'
