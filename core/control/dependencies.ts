@@ -26,7 +26,6 @@ import {
 } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
-import { isOnEachNode } from '../object/node-scope.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { compareInSlot, isEnded, isUp, isWanted, slotKey, type Task } from '../object/task.ts'
@@ -40,19 +39,13 @@ import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findCycle } from './dependency-cycle.ts'
 import { expectedUntilMs, longPatienceMs, patienceMs } from './patience.ts'
+import { needsRoomOf } from './room-order.ts'
 import type { TaskSlot } from './slots.ts'
 import { slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isHalted, isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed, isEarlierFailure } from './version/failure.ts'
 import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
-import {
-  type AwaitedSlot,
-  currentSlotOn,
-  isRefused,
-  obstacleFinder,
-  roomCheckMs,
-} from './version/obstacle.ts'
 import { slotStateOf } from './version/slot-state.ts'
 
 /** Describes what a task is waiting for. */
@@ -108,13 +101,14 @@ export function findWait(
     const isReturning = updateStatus?.state === 'rollback_started'
     if (isAgain && condition === 'completed' && !isReturning) return []
     const key = `${dependency.service} ${condition} ${node?.id}`
-    const isNew = (!isAgain || isReturning) && !needsRoomOf(pass, dependency, spec, node)
-    const isFollowing = isNew && restartCausesOf(spec.labels).includes(dependency.service)
+    const isFollowing =
+      (!isAgain || isReturning) && restartCausesOf(spec.labels).includes(dependency.service)
     const replacement = isFollowing
       ? dependencyStateOnce(pass, key, () => replacementStateOf(pass, dependency, node))
       : undefined
     const isOrder = isAgain || (isOptional && replacement === undefined)
-    const isRelease = isNew && (!isOrder || isReturning)
+    const isRelease =
+      (!isOrder || isReturning) && !needsRoomOf(pass, dependency.service, spec, node)
     const dependencyState =
       replacement ??
       dependencyStateOnce(pass, `${key} ${isOrder} ${isRelease}`, () =>
@@ -135,42 +129,6 @@ export function findWait(
     ]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
-}
-
-const needsRoomOnce = oncePerPass<boolean>()
-
-/**
- * Reports whether a new task of the dependency fits only after the update of the waiting service, or of one that
- * waits for it. The waiting service then starts with the dependency's old version, or both would wait for ever.
- */
-function needsRoomOf(
-  pass: ControlPass,
-  dependency: Dependency,
-  { name, labels }: Service['spec'],
-  node: Node | undefined,
-): boolean {
-  const { draft } = pass
-  const service = draft.named('service', dependency.service)
-  if (service === undefined) return false
-  const isAwaiting = ({ service: { spec } }: AwaitedSlot): boolean =>
-    spec.name === name || findCycle(draft, name, knownDependencies(spec.labels)) !== undefined
-  const needsRoom = (slot: TaskSlot | undefined): boolean => {
-    const task = slot?.active.at(-1)
-    const obstacle = slot && task && isRefused(task) ? obstacleFinder(draft)(task, slot) : undefined
-    return obstacle?.type === 'room' && obstacle.awaited.some(isAwaiting)
-  }
-  if (isOnEachNode(labels))
-    return (
-      node !== undefined &&
-      draft.tasksOfNode(node.id).some(isRefused) &&
-      needsRoom(currentSlotOn(draft, service, node.id))
-    )
-  // The dependency may create its next task later in this pass, which would not start another one.
-  if (isUnderWay(service.updateStatus)) pass.wake(draft.nowMs + roomCheckMs)
-  // On a site, the two updates may take the nodes in different orders, so any slot counts.
-  return needsRoomOnce(pass, `${name} ${service.id}`, () =>
-    slotsOf(tasksOfCurrentRun(pass, service, undefined)).some(needsRoom),
-  )
 }
 
 /** Returns the dependencies in the labels, and those of the jobs among them. */

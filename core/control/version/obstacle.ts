@@ -121,6 +121,19 @@ function placementObstacle(view: View, task: Task): Obstacle {
   return obstacle
 }
 
+/** Reports whether a refused task will find room even if the waiting services keep theirs. */
+export function fitsDespite(
+  view: View,
+  task: Task,
+  isWaiting: (service: Service) => boolean,
+): boolean {
+  const own = view.get('node', task.nodeId ?? '')
+  return (own === undefined ? view.all('node') : [own]).filter(isAvailable).some((node) => {
+    const { usage } = usageAfterUpdates(view, node, task.serviceId, isWaiting)
+    return wouldTake(view, forTask(usage, { ...task, desiredState: 'ready' }), task)
+  })
+}
+
 /** Reports whether a node with this usage would accept the task if it were up and not paused. */
 export function wouldTake(view: View, usage: NodeUsage, task: Task): boolean {
   const { node } = usage
@@ -132,12 +145,14 @@ export function wouldTake(view: View, usage: NodeUsage, task: Task): boolean {
 
 /**
  * Returns what a node will use once the updates under way have replaced its tasks, and those tasks. The
- * outdated tasks of the asking service stay, because their turn may come only after that of its new task.
+ * outdated tasks of the asking service stay, because their turn may come only after that of its new task. So do
+ * those of the services for which `isWaiting` is true.
  */
 export function usageAfterUpdates(
   view: View,
   node: Node,
   serviceId?: ServiceId,
+  isWaiting?: (service: Service) => boolean,
 ): { readonly usage: NodeUsage; readonly leaving: readonly Task[] } {
   const usage = usageOf(view, node)
   const leaving: Task[] = []
@@ -149,7 +164,7 @@ export function usageAfterUpdates(
       (each) => isPlaced(each) && !isDirty(service, each),
     )
     const isOwn = service.id === serviceId
-    if (isOwn ? !successor : isHalted(service.updateStatus)) return task
+    if (isOwn ? !successor : isHalted(service.updateStatus) || isWaiting?.(service)) return task
     // Two tasks of a slot that run side by side free room even if they have the same size.
     const isDoubled =
       successor && mayRun(successor) && task.spec.resources?.reservations !== undefined

@@ -77,7 +77,7 @@ export const downloadMsMax = 2 * minuteMs
 
 /** Other nodes go on after a node has waited this long for a dependency to start or to complete. */
 export const startMsMax = 10 * minuteMs
-/** The new tasks of a box may wait for each other in a circle, until dependencies.ts has chosen their order. */
+/** The new tasks of a box may wait for each other in a circle, until room-order.ts has chosen their order. */
 const orderMsMax = 30_000
 
 /** The first row that applies decides. */
