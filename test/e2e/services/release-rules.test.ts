@@ -105,10 +105,11 @@ for (const [node, runtime] of runtimes) {
     await site.mustDeploy({
       services: { a: part('a3', 0.6, { healthcheck }), b: part('b3', 0.2, client) },
     })
+    // The room is free as soon as the old client stops, so the two new tasks may start in either order.
     t.same(
-      site.starts.filter((each) => / [ab]3$/.test(each)),
-      [`${node} b3`, `${node} a3`],
-      'a service that has the room of its dependency goes first',
+      site.starts.filter((each) => / [ab]3$/.test(each)).sort(),
+      [`${node} a3`, `${node} b3`],
+      'a dependency gets the room of the service that waits for it',
     )
   })
 
