@@ -4,8 +4,8 @@ import { type Dependency, knownDependencies } from '../object/dependency.ts'
 import type { View } from '../store/view.ts'
 
 /**
- * Returns a dependency cycle that starts and finishes with the named service, or undefined if there
- * is no cycle.
+ * Returns a dependency cycle that starts and finishes with the named service, or undefined if the
+ * dependencies do not form one.
  */
 export function findCycle(
   view: Pick<View, 'named'>,
