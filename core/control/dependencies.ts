@@ -50,6 +50,8 @@ import { slotStateOf } from './version/slot-state.ts'
 
 /** Describes what a task is waiting for. */
 export interface Wait {
+  /** The name of the dependency. */
+  readonly service: string
   /** The text for `service ps` and progress lines, such as "waits for db to be healthy". */
   readonly text: string
   /** True if the dependency has failed and may never become ready. */
@@ -122,6 +124,7 @@ export function findWait(
     const isHeld = stored !== undefined && isDueOn(pass.draft, stored, node?.id)
     return [
       {
+        service: dependency.service,
         text,
         isFailing: dependencyState.isFailing && !isOrder && !isHeld,
         isLocal: node !== undefined,

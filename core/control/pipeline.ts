@@ -49,6 +49,7 @@ import { followFailoverLabel } from './volume/failover.ts'
 import { followPins } from './volume/pinned-directories.ts'
 import { spreadReplicas } from './volume/spread-replicas.ts'
 import { endOtherWriters, followVolumes } from './volume/volumes.ts'
+import { yieldRoom } from './yield-room.ts'
 
 const controllers: readonly Controller[] = [
   followHome,
@@ -69,6 +70,7 @@ const controllers: readonly Controller[] = [
     updateTasks,
     rebalanceTasks,
     followNodeSecrets,
+    yieldRoom,
     handOver,
   ),
   leaveSlowNodes,

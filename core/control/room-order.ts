@@ -1,6 +1,8 @@
 // Decides whether a service must start ahead of its dependency, because the dependency's new task fits only once
 // that service has lowered its reservation or given up a host port. Otherwise, both would wait for ever.
+// yield-room.ts handles a service that cannot start with the old version of its dependency.
 
+import type { NodeId } from '../base/id.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import type { Node } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
@@ -17,6 +19,7 @@ import {
   isRefused,
   obstacleFinder,
   roomCheckMs,
+  slotOf,
 } from './version/obstacle.ts'
 
 const needsRoomOnce = oncePerPass<boolean>()
@@ -59,6 +62,31 @@ export function needsRoomOf(
   return needsRoomOnce(pass, `${client.name} ${service.id}`, () =>
     slotsOf(draft.tasksOfService(service.id)).some(needsRoom),
   )
+}
+
+/** A refused task needs the room that the slot `key` has on the node. */
+interface Need {
+  readonly task: Task
+  readonly key: string
+  readonly nodeId: NodeId
+}
+
+/** Returns one slot of the client for each task of its dependencies that needs the client's room. */
+export function roomNeededFrom(view: View, client: Service): readonly Need[] {
+  const obstacleOf = obstacleFinder(view)
+  return view.pendingTasks().flatMap((task) => {
+    const isCandidate = isRefused(task) && waitsFor(view, client, task.serviceName)
+    const own = isCandidate ? slotOf(view, task) : undefined
+    const obstacle = own && obstacleOf(task, own)
+    const awaited = obstacle?.type === 'room' ? obstacle.awaited : []
+    // The room of one replica may be enough.
+    const slot = awaited.find(({ service }) => service.id === client.id)?.slot
+    const nodeId = slot?.active[0]?.nodeId
+    if (slot === undefined || nodeId === undefined) return []
+    const services = awaited.map(({ service }) => service)
+    const isNeeded = indispensable(view, task, services).some(({ id }) => id === client.id)
+    return isNeeded ? { task, key: slot.key, nodeId } : []
+  })
 }
 
 /**

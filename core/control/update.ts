@@ -52,6 +52,7 @@ import { fallbackOn } from './version/node-version.ts'
 import { isRefused, roomCheckMs } from './version/obstacle.ts'
 import type { SlotState } from './version/slot-state.ts'
 import { slotStatesOf, statesOfSlots } from './version/slot-state.ts'
+import { slotsInTheWay } from './yield-room.ts'
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the
@@ -75,7 +76,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const states = statesOf(pass, service, slots)
   const progress = progressOf(pass, service, states)
   if (isUnderWay(status) && hasEnded(pass, service, progress)) return
-  if (isUnderWay(status)) deferSurplus(pass, service, progress)
+  const inTheWay = slotsInTheWay(pass, service)
+  if (isUnderWay(status)) deferSurplus(pass, service, progress, inTheWay)
   const waiting = progress.slots.filter(
     ({ state, role }) => role !== 'spent' && isWaiting(pass, service, state.slot),
   )
@@ -90,7 +92,9 @@ export function updateTasks(pass: ControlPass, service: Service): void {
     waiting.map(({ state }) => state),
   )) {
     // A node on which the old version fails has nothing to lose, and so takes no place in a wave.
-    const spare = wasFailing ? Infinity : isUnplaced(slot) ? asideCount : 0
+    // The slots that have a place cannot go on before a slot that is in the way.
+    const isUrgent = wasFailing || inTheWay.has(slot.key)
+    const spare = isUrgent ? Infinity : isUnplaced(slot) ? asideCount : 0
     if (room + spare <= 0 || isInBackoff(pass, current, slot)) continue
     beginSlot(pass, current, slot)
     if (!wasFailing) room--
@@ -155,12 +159,18 @@ function isRestartOfPausedBox(service: Service, node: Node | undefined, task: Ta
  * A node gives up its place while it is excused. If its obstacle ends when all places are taken, its new task is
  * removed before the old one stops, and the node waits for another turn.
  */
-function deferSurplus(pass: ControlPass, service: Service, progress: Progress): void {
+function deferSurplus(
+  pass: ControlPass,
+  service: Service,
+  progress: Progress,
+  inTheWay: ReadonlySet<string>,
+): void {
   const surplusCount = -roomOf(service, progress)
   if (surplusCount <= 0) return
   const mayWait = ({ slot, task, wasFailing }: SlotState): boolean =>
     slot.number === 0 &&
     !wasFailing &&
+    !inTheWay.has(slot.key) &&
     slot.active.some(isUp) &&
     !isStarted(task) &&
     task.status.state !== 'preparing'

@@ -109,7 +109,7 @@ export function assignmentChanges(
 }
 
 /** Under autolock, a released agent would not restart a task that has an unknown field. */
-function asSent(view: View, { hasPassedTrial: _, ...task }: Task): Task {
+function asSent(view: View, { hasPassedTrial: _trial, hasYielded: _room, ...task }: Task): Task {
   return withDefaultLogDriver(view, withLogin(view, withNodeSecretsInSpec(task)))
 }
 

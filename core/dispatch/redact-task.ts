@@ -147,6 +147,7 @@ const rules: Rules<Task> = {
   desiredState: clear,
   startAtMs: clear,
   isHeldBack: clear,
+  hasYielded: dropped,
   restarts: clear,
   hold: clear,
   linger: clear,

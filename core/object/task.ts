@@ -359,6 +359,8 @@ export interface Task extends Meta<TaskId> {
    * of this task is delayed until `startAtMs`.
    */
   readonly isHeldBack?: boolean
+  /** True if the task was stopped because a dependency needed its room (core/control/yield-room.ts). */
+  readonly hasYielded?: true
   /** Present while the task (desired state `ready`) is waiting for other services. */
   readonly hold?: TaskHold
   /** Present while the task (desired state `remove`) is waiting for other services to stop. */

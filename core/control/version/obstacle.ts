@@ -175,7 +175,7 @@ export function usageAfterUpdates(
 }
 
 /** Reports whether the task may have something that its successor does not need. */
-function isShrinking({ spec, ports }: Task, service: Service): boolean {
+export function isShrinking({ spec, ports }: Task, service: Service): boolean {
   const [had, needs] = [spec, service.spec.task].map(({ resources }) => resources?.reservations)
   return (
     (had?.nanoCpus ?? 0) > (needs?.nanoCpus ?? 0) ||
@@ -184,7 +184,7 @@ function isShrinking({ spec, ports }: Task, service: Service): boolean {
   )
 }
 
-function slotOf(view: View, task: Task): TaskSlot | undefined {
+export function slotOf(view: View, task: Task): TaskSlot | undefined {
   return slotsByKey(view.tasksOfService(task.serviceId)).get(slotKey(task))
 }
 

@@ -1,9 +1,10 @@
 // Tests the order of a dependency and its clients if their new reservations differ (rule 8 of docs/releases.md).
 
 import t from 'tap'
+import { restartAfterLabel } from '../../../core/object/dependency.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, Shops } from './support/shops.ts'
-import type { Entry } from './support/site.ts'
+import { onEachNode, Shops, withLabels } from './support/shops.ts'
+import type { Entry, Services } from './support/site.ts'
 
 type Sizes = readonly [db: number, web: number, cache: number]
 
@@ -49,5 +50,81 @@ for (const [kind, adapt] of [
     const site = new Shops('a').settle(files(1, 1, 3))
     site.deploy(files(2, 2, 1))
     t.equal(site.run(120).history.good, 2)
+  })
+
+  const job = (version: number, sizeGiB: number, dependsOn?: string): Entry => {
+    const { labels, task } = part(version, sizeGiB, dependsOn)
+    return adapt({
+      image: `done:3000_${version}`,
+      labels,
+      task: { ...task, restart: { condition: 'none' } },
+      rest: { mode: { type: 'global-job' } },
+    })
+  }
+  const following = (entry: Entry): Entry => withLabels(entry, { [restartAfterLabel]: 'shop_db' })
+  const oldPair = { db: part(1, 3), web: part(1, 5, 'shop_db:healthy') }
+  const newPair = { db: part(2, 4), web: part(2, 4, 'shop_db:healthy') }
+  const stories: Record<string, readonly [before: Services, after: Services, starts: string]> = {
+    'is unhealthy': [oldPair, newPair, 'db web'],
+    'keeps crashing': [oldPair, newPair, 'db web'],
+    'is new': [{ web: part(1, 5) }, newPair, 'db web'],
+    'restarts its client': [
+      { ...oldPair, web: following(oldPair.web) },
+      { ...newPair, web: following(newPair.web) },
+      'db web',
+    ],
+    'is a job': [
+      { job: job(1, 0), web: part(1, 8, 'shop_job:completed') },
+      { job: job(2, 1), web: part(2, 7, 'shop_job:completed') },
+      'job web',
+    ],
+    'is unhealthy, behind a migration': [
+      { ...oldPair, job: job(1, 0, 'shop_db:healthy'), web: part(1, 5, 'shop_job:completed') },
+      { ...newPair, job: job(2, 0, 'shop_db:healthy'), web: part(2, 4, 'shop_job:completed') },
+      'db job web',
+    ],
+  }
+  for (const [name, [before, after, starts]] of Object.entries(stories)) {
+    t.test(`on ${kind}, a client stops early for a dependency that ${name}`, async (t) => {
+      const site = new Shops('abc').settle(before)
+      const fault = name.includes('unhealthy') ? 'sick' : name.includes('crashing') && 'doomed:500'
+      for (const box of fault ? site.boxes : []) {
+        site.fail(`${box} db 1`, fault || '')
+        const [task] = site.cluster.view
+          .tasksOfNode(box)
+          .filter((each) => /db/.test(each.serviceName))
+        site.cluster.kill(task.id, 1, box)
+      }
+      site.run(90).deploy(after)
+      t.equal(site.run(300).history.good, 2)
+      t.equal(site.versions(), '2 2 2')
+      const order = site.starts.flatMap((each) => /^. (\w+) 2$/.exec(each)?.[1] ?? [])
+      t.equal([...new Set(order)].join(' '), starts)
+    })
+  }
+
+  t.test(
+    `on ${kind}, a client that has stopped early returns if its dependency fails`,
+    async (t) => {
+      const [before, after] = stories['is a job']
+      const site = new Shops('a').settle(before).fail('a job 2')
+      site.takeStarts()
+      site.deploy(after)
+      t.same(site.run(300).takeStarts(), ['a job 2', 'a web 1'])
+      t.equal(site.versions(), '1')
+    },
+  )
+
+  t.test(`on ${kind}, a client does not stop before it has its new image`, async (t) => {
+    const [before, after] = stories['is a job']
+    const site = new Shops('a').settle(before)
+    const pulledAtMs = site.cluster.nowMs + 400_000
+    site.cluster.pullMsOf = (_node, { serviceName }) =>
+      /web/.test(serviceName) ? Math.max(0, pulledAtMs - site.cluster.nowMs) : 0
+    site.takeStarts()
+    site.deploy(after)
+    t.same(site.run(390).takeStarts(), [])
+    t.equal(site.versions(), '1')
+    t.equal(site.run(200).versions(), '2')
   })
 }

@@ -177,7 +177,17 @@ function drawSteps(draw: Draw, setting: Setting): readonly Step[] {
     isPilot = action.do === 'release' && (isPilot || action.isPilot === true)
     if (action.do === 'release' && action.grown !== undefined)
       steps.push({ ...action, thenS: 1 }, { do: 'crash', key: action.grown, node: 'n1' })
-    else add(action)
+    else {
+      // The usual reason for more memory is that the service fails without it.
+      if (action.do === 'release' && action.isShifting && !isPilot && dice.chance(0.25))
+        steps.push({
+          do: 'release',
+          keys: action.keys.slice(1),
+          flaw: 'crash',
+          thenS: dice.of([1, 45, 200]),
+        })
+      add(action)
+    }
     for (let left = 2; left > 0 && often(draw, 'power', 0.65, 0.25); left--)
       add(drawEvent(draw, setting))
     if (!often(draw, 'operator', 0.45, 0.2)) steps.push({ do: 'calm' })
@@ -200,7 +210,8 @@ function drawRelease(draw: Draw, { parts, odd, isTight }: Setting): Release {
     const at = dice.whole(0, servers.length - 2)
     const keys = [servers[at] ?? '', dice.of(servers.slice(at + 1))]
     if (dice.chance(0.3)) keys.reverse()
-    return { do: 'release', keys, isShifting: true, ...flags }
+    const isForJob = parts.some(({ key }) => key === 'migrate') && dice.chance(0.15)
+    return { do: 'release', keys: isForJob ? ['web', 'migrate'] : keys, isShifting: true, ...flags }
   }
   const web = parts.filter(({ key }) => key === 'web')
   const { key, kind, healthyAfterS } = dice.of(often(draw, 'past', 0.7, 0.2) ? web : parts)
