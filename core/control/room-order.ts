@@ -14,15 +14,24 @@ import { findCycle } from './dependency-cycle.ts'
 import { slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update-settings.ts'
 import {
+  type AwaitedSlot,
   currentSlotOn,
   fitsDespite,
   isRefused,
-  obstacleFinder,
+  type Obstacle,
   roomCheckMs,
   slotOf,
 } from './version/obstacle.ts'
+import { obstaclesAt } from './version/slot-state.ts'
 
 const needsRoomOnce = oncePerPass<boolean>()
+
+/** A refused task needs the room that the slot `key` has on the node. */
+interface Need {
+  readonly task: Task
+  readonly key: string
+  readonly nodeId: NodeId
+}
 
 /** Reports whether the dependency needs the room of the client, or of a service that waits for the client. */
 export function needsRoomOf(
@@ -34,20 +43,19 @@ export function needsRoomOf(
   const { draft } = pass
   const service = draft.named('service', dependencyName)
   if (service === undefined) return false
-  const obstacleOf = obstacleFinder(draft)
-  const isBehindClient = (each: Service): boolean =>
+  const obstacleOf = obstaclesAt(draft, draft.nowMs)
+  const isBehindClient = ({ service: each }: AwaitedSlot): boolean =>
     each.spec.name === client.name || waitsFor(draft, each, client.name)
   const needsRoom = (slot: TaskSlot | undefined): boolean => {
     const task = slot?.active.at(-1)
     if (slot === undefined || task === undefined || !isRefused(task)) return false
-    const obstacle = obstacleOf(task, slot)
-    const awaited = obstacle?.type === 'room' ? obstacle.awaited.map((each) => each.service) : []
-    if (!awaited.some(isBehindClient)) return false
+    const room = obstacleOf(task, slot)
+    if (room?.type !== 'room' || !room.awaited.some(isBehindClient)) return false
     // The update of a third service may fail to free its room.
     pass.wake(draft.nowMs + roomCheckMs)
     // A client of another dependency is not released for this one, so any client must then go first.
-    return indispensable(draft, task, awaited).some(
-      (each) => isBehindClient(each) || !waitsFor(draft, each, dependencyName),
+    return indispensable(draft, task, room).some(
+      (each) => isBehindClient(each) || !waitsFor(draft, each.service, dependencyName),
     )
   }
   if (isOnEachNode(client.labels))
@@ -64,46 +72,41 @@ export function needsRoomOf(
   )
 }
 
-/** A refused task needs the room that the slot `key` has on the node. */
-interface Need {
-  readonly task: Task
-  readonly key: string
-  readonly nodeId: NodeId
-}
-
 /** Returns one slot of the client for each task of its dependencies that needs the client's room. */
-export function roomNeededFrom(view: View, client: Service): readonly Need[] {
-  const obstacleOf = obstacleFinder(view)
-  return view.pendingTasks().flatMap((task) => {
-    const isCandidate = isRefused(task) && waitsFor(view, client, task.serviceName)
-    const own = isCandidate ? slotOf(view, task) : undefined
-    const obstacle = own && obstacleOf(task, own)
-    const awaited = obstacle?.type === 'room' ? obstacle.awaited : []
+export function roomNeededFrom({ draft }: ControlPass, client: Service): readonly Need[] {
+  const obstacleOf = obstaclesAt(draft, draft.nowMs)
+  const isOwn = ({ service }: AwaitedSlot): boolean => service.id === client.id
+  return draft.pendingTasks().flatMap((task) => {
+    const isCandidate = isRefused(task) && waitsFor(draft, client, task.serviceName)
+    const own = isCandidate ? slotOf(draft, task) : undefined
+    const room = own && obstacleOf(task, own)
+    if (room?.type !== 'room' || !room.awaited.some(isOwn)) return []
     // The room of one replica may be enough.
-    const slot = awaited.find(({ service }) => service.id === client.id)?.slot
-    const nodeId = slot?.active[0]?.nodeId
-    if (slot === undefined || nodeId === undefined) return []
-    const services = awaited.map(({ service }) => service)
-    const isNeeded = indispensable(view, task, services).some(({ id }) => id === client.id)
-    return isNeeded ? { task, key: slot.key, nodeId } : []
+    const key = indispensable(draft, task, room).find(isOwn)?.slot.key
+    return key && room.node ? { task, key, nodeId: room.node.id } : []
   })
 }
 
 /**
- * Returns as few as possible of the awaited services that wait for a pending one, and whose room the task
- * needs. It prefers the clients of the task's own service. All clients get the same answer.
+ * Returns the awaited slots of as few services as possible that wait for a pending one, and whose room the
+ * task needs. It prefers the clients of the task's own service. All clients get the same answer.
  */
-function indispensable(view: View, task: Task, awaited: readonly Service[]): readonly Service[] {
+function indispensable(
+  view: View,
+  task: Task,
+  { awaited, node }: Extract<Obstacle, { readonly type: 'room' }>,
+): readonly AwaitedSlot[] {
   const pending = view.waitingServices('pending').flatMap((id) => view.get('service', id) ?? [])
   const names = [task.serviceName, ...pending.map(({ spec }) => spec.name)]
   const rankOf = (each: Service): number => Number(waitsFor(view, each, task.serviceName))
-  const waiting = [...new Set(awaited)]
+  const waiting = [...new Set(awaited.map(({ service }) => service))]
     .filter((each) => names.some((name) => waitsFor(view, each, name)))
     .sort((a, b) => rankOf(a) - rankOf(b) || (a.spec.name < b.spec.name ? -1 : 1))
   const kept = new Set<Service['id']>()
   for (const each of waiting)
-    if (fitsDespite(view, task, ({ id }) => id === each.id || kept.has(id))) kept.add(each.id)
-  return waiting.filter(({ id }) => !kept.has(id))
+    if (node && fitsDespite(view, task, node, ({ id }) => id === each.id || kept.has(id)))
+      kept.add(each.id)
+  return awaited.filter(({ service }) => waiting.includes(service) && !kept.has(service.id))
 }
 
 /** Reports whether the service depends on the named one, directly or through others. */

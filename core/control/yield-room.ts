@@ -36,7 +36,7 @@ export function slotsInTheWay(pass: ControlPass, service: Service): ReadonlySet<
   // The tasks of an indirect dependency start no pass for this service.
   pass.wake(pass.draft.nowMs + roomCheckMs)
   return new Set(
-    roomNeededFrom(pass.draft, service)
+    roomNeededFrom(pass, service)
       .filter(({ task, nodeId }) => leadsTo(pass, service, task, nodeId))
       .map(({ key }) => key),
   )

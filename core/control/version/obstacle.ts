@@ -38,8 +38,13 @@ export type Obstacle =
   /** Only a node that is down or paused could take the replica. */
   | { readonly type: 'absence' }
   | { readonly type: 'download' }
-  /** The task fits once its predecessor has stopped, or the `awaited` slots have been updated. */
-  | { readonly type: 'room'; readonly awaited: readonly AwaitedSlot[]; readonly untilMs: number }
+  /** The task fits once its predecessor has stopped, or the `awaited` slots on `node` have been updated. */
+  | {
+      readonly type: 'room'
+      readonly awaited: readonly AwaitedSlot[]
+      readonly untilMs: number
+      readonly node?: Node
+    }
   /** `awaited` has the dependencies on the task's own node. */
   | { readonly type: 'dependency'; readonly awaited: readonly AwaitedSlot[] }
 
@@ -50,16 +55,20 @@ const ownRoomMsMax = 5 * minuteMs
 
 /**
  * Returns a function that finds the obstacle of a slot's active task, or undefined if the task is about to
- * start or has started. Use it only while the view does not change.
+ * start or has started. Use it only while the view does not change. A replica prefers to wait for the room
+ * of a node on which no slot is stuck.
  */
-export function obstacleFinder(view: View): (task: Task, slot: TaskSlot) => Obstacle | undefined {
+export function obstacleFinder(
+  view: View,
+  isStuck?: (awaited: AwaitedSlot) => boolean,
+): (task: Task, slot: TaskSlot) => Obstacle | undefined {
   // Thousands of replicas may lack a node for the same reason, and each search examines all nodes.
   const known = new Map<string, Obstacle>()
   return (task, { number, active }) => {
     if (!isRefused(task)) return obstacleOnNode(view, task)
-    if (number === 0 || active.length > 1) return placementObstacle(view, task)
+    if (number === 0 || active.length > 1) return placementObstacle(view, task, isStuck)
     const key = `${task.serviceId} ${task.specVersion} ${task.status.error}`
-    const obstacle = known.get(key) ?? placementObstacle(view, task)
+    const obstacle = known.get(key) ?? placementObstacle(view, task, isStuck)
     known.set(key, obstacle)
     return obstacle
   }
@@ -89,7 +98,11 @@ export function isUnprepared(view: View, node: Node, serviceLabels: Labels): boo
   return siteObstacles(view, serviceLabels, node).length > 0
 }
 
-function placementObstacle(view: View, task: Task): Obstacle {
+function placementObstacle(
+  view: View,
+  task: Task,
+  isStuck: ((awaited: AwaitedSlot) => boolean) | undefined,
+): Obstacle {
   const own = view.get('node', task.nodeId ?? '')
   if (own !== undefined && isUnprepared(view, own, task.serviceLabels))
     return { type: 'unprepared' }
@@ -101,6 +114,7 @@ function placementObstacle(view: View, task: Task): Obstacle {
   } = task.serviceLabels
   const wanted = { ...task, serviceLabels }
   let obstacle: Obstacle = { type: 'unfit' }
+  let stuck: Obstacle | undefined
   for (const node of own === undefined ? view.all('node') : [own]) {
     // Most nodes are unfit even when they are empty, and their many tasks need not be examined.
     if (!wouldTake(view, withTasks(node, []), wanted)) continue
@@ -110,28 +124,30 @@ function placementObstacle(view: View, task: Task): Obstacle {
       if (obstacle.type === 'unfit') obstacle = { type: 'unprepared' }
       continue
     }
-    if (isAvailable(node)) {
-      const others = wouldTake(view, forTask(usageOf(view, node), successor), task) ? [] : leaving
-      const awaited = others.flatMap((each) => awaitedSlotOf(view, each))
-      const untilMs = Math.max(task.createdAtMs, node.updatedAtMs) + ownRoomMsMax
-      return { type: 'room', awaited, untilMs: awaited.length === 0 ? untilMs : Infinity }
+    if (!isAvailable(node)) {
+      obstacle = { type: 'absence' }
+      continue
     }
-    obstacle = { type: 'absence' }
+    const others = wouldTake(view, forTask(usageOf(view, node), successor), task) ? [] : leaving
+    const awaited = others.flatMap((each) => awaitedSlotOf(view, each))
+    const sinceMs = Math.max(task.createdAtMs, node.updatedAtMs)
+    const untilMs = awaited.length === 0 ? sinceMs + ownRoomMsMax : Infinity
+    const room = { type: 'room', awaited, untilMs, node } as const
+    if (own !== undefined || !awaited.some((each) => isStuck?.(each))) return room
+    stuck ??= room
   }
-  return obstacle
+  return stuck ?? obstacle
 }
 
-/** Reports whether a refused task will find room even if the waiting services keep theirs. */
+/** Reports whether a refused task will find room on the node even if the waiting services keep theirs. */
 export function fitsDespite(
   view: View,
   task: Task,
+  node: Node,
   isWaiting: (service: Service) => boolean,
 ): boolean {
-  const own = view.get('node', task.nodeId ?? '')
-  return (own === undefined ? view.all('node') : [own]).filter(isAvailable).some((node) => {
-    const { usage } = usageAfterUpdates(view, node, task.serviceId, isWaiting)
-    return wouldTake(view, forTask(usage, { ...task, desiredState: 'ready' }), task)
-  })
+  const { usage } = usageAfterUpdates(view, node, task.serviceId, isWaiting)
+  return wouldTake(view, forTask(usage, { ...task, desiredState: 'ready' }), task)
 }
 
 /** Reports whether a node with this usage would accept the task if it were up and not paused. */

@@ -111,12 +111,20 @@ export function statesOfSlots(
   slots: readonly TaskSlot[],
   nowMs: number,
 ): readonly SlotState[] {
-  const scope = { view, nowMs, obstacleOf: obstacleFinder(view) }
+  const scope = { view, nowMs, obstacleOf: obstaclesAt(view, nowMs) }
   return slots.map((slot) => {
     const state = directStateOf(scope, { service, slot })
     return state.type === 'blocked' && 'awaited' in state.obstacle
       ? followWaits(scope, state, state.obstacle.awaited)
       : state
+  })
+}
+
+/** Returns an obstacle finder which knows that a failed or excused slot frees no room. */
+export function obstaclesAt(view: View, nowMs: number): Scope['obstacleOf'] {
+  return obstacleFinder(view, (awaited) => {
+    const state = directStateOf({ view, nowMs, obstacleOf: obstacleFinder(view) }, awaited)
+    return state.type === 'failed' || (state.type === 'blocked' && state.excusedAtMs <= nowMs)
   })
 }
 

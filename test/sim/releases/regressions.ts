@@ -1736,4 +1736,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
     odd: {},
     steps: [{ do: 'calm' }, { do: 'release', keys: ['web', 'db'], isShifting: true }],
   },
+  'a job does not wait for room on a node that cannot take the update': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full' },
+    steps: [
+      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'calm' },
+      { do: 'release', keys: ['web', 'migrate'], isShifting: true },
+    ],
+  },
 }
