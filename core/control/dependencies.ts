@@ -39,9 +39,9 @@ import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findCycle } from './dependency-cycle.ts'
 import { expectedUntilMs, longPatienceMs, patienceMs } from './patience.ts'
-import { needsRoomOf } from './room-order.ts'
+import { roomHolderOf } from './room-order.ts'
 import type { TaskSlot } from './slots.ts'
-import { slotsOf } from './slots.ts'
+import { hasEverStarted, slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isHalted, isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed, isEarlierFailure } from './version/failure.ts'
@@ -109,8 +109,9 @@ export function findWait(
       ? dependencyStateOnce(pass, key, () => replacementStateOf(pass, dependency, node))
       : undefined
     const isOrder = isAgain || (isOptional && replacement === undefined)
-    const isRelease =
-      (!isOrder || isReturning) && !needsRoomOf(pass, dependency.service, spec, node)
+    const holder =
+      !isOrder || isReturning ? roomHolderOf(pass, dependency.service, spec, node) : undefined
+    const isRelease = (!isOrder || isReturning) && holder === undefined
     const dependencyState =
       replacement ??
       dependencyStateOnce(pass, `${key} ${isOrder} ${isRelease}`, () =>
@@ -118,7 +119,11 @@ export function findWait(
       )
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
-    const text = formatTaskWait(waitOn(dependency, dependencyState))
+    const isStuck = holder !== undefined && (replacement || !hasServed(pass.draft, dependency))
+    const reason = `which needs resources that ${holder} still reserves; deploy the change of ${holder} on its own first`
+    const text = formatTaskWait(
+      waitOn(dependency, { ...dependencyState, ...(isStuck && { reason }) }),
+    )
     // A box that is held on a failing version of the dependency says nothing about the version that it will get.
     const stored = node && pass.draft.named('service', dependency.service)
     const isHeld = stored !== undefined && isDueOn(pass.draft, stored, node?.id)
@@ -132,6 +137,14 @@ export function findWait(
     ]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+/** Reports whether the dependency has a version with which a client could start ahead of its update. */
+function hasServed(view: View, { service: name }: Dependency): boolean {
+  const service = view.named('service', name)
+  return (
+    service !== undefined && !service.job && view.tasksOfService(service.id).some(hasEverStarted)
+  )
 }
 
 /** Returns the dependencies in the labels, and those of the jobs among them. */

@@ -1,6 +1,6 @@
 // Decides whether a service must start ahead of its dependency, because the dependency's new task fits only once
 // that service has lowered its reservation or given up a host port. Otherwise, both would wait for ever.
-// yield-room.ts handles a service that cannot start with the old version of its dependency.
+// yield-room.ts handles a dependency whose old version is failing.
 
 import type { NodeId } from '../base/id.ts'
 import { knownDependencies } from '../object/dependency.ts'
@@ -24,51 +24,49 @@ import {
 } from './version/obstacle.ts'
 import { obstaclesAt } from './version/slot-state.ts'
 
-const needsRoomOnce = oncePerPass<boolean>()
+const holderOnce = oncePerPass<string | undefined>()
 
-/** A refused task needs the room that the slot `key` has on the node. */
-interface Need {
+/** A refused task needs the room that a slot of another service has on the node. */
+export interface Need {
   readonly task: Task
-  readonly key: string
+  readonly slot: TaskSlot
   readonly nodeId: NodeId
 }
 
-/** Reports whether the dependency needs the room of the client, or of a service that waits for the client. */
-export function needsRoomOf(
+/** Returns the name of the service whose room the dependency needs, if that is the client or waits for the client. */
+export function roomHolderOf(
   pass: ControlPass,
   dependencyName: string,
   client: Service['spec'],
   node: Node | undefined,
-): boolean {
+): string | undefined {
   const { draft } = pass
   const service = draft.named('service', dependencyName)
-  if (service === undefined) return false
+  if (service === undefined) return undefined
   const obstacleOf = obstaclesAt(draft, draft.nowMs)
   const isBehindClient = ({ service: each }: AwaitedSlot): boolean =>
     each.spec.name === client.name || waitsFor(draft, each, client.name)
-  const needsRoom = (slot: TaskSlot | undefined): boolean => {
+  const holderFor = (slot: TaskSlot | undefined): string | undefined => {
     const task = slot?.active.at(-1)
-    if (slot === undefined || task === undefined || !isRefused(task)) return false
+    if (slot === undefined || task === undefined || !isRefused(task)) return undefined
     const room = obstacleOf(task, slot)
-    if (room?.type !== 'room' || !room.awaited.some(isBehindClient)) return false
+    if (room?.type !== 'room' || !room.awaited.some(isBehindClient)) return undefined
     // The update of a third service may fail to free its room.
     pass.wake(draft.nowMs + roomCheckMs)
     // A client of another dependency is not released for this one, so any client must then go first.
-    return indispensable(draft, task, room).some(
+    return indispensable(draft, task, room).find(
       (each) => isBehindClient(each) || !waitsFor(draft, each.service, dependencyName),
-    )
+    )?.service.spec.name
   }
   if (isOnEachNode(client.labels))
-    return (
-      node !== undefined &&
-      draft.tasksOfNode(node.id).some(isRefused) &&
-      needsRoom(currentSlotOn(draft, service, node.id))
-    )
+    return node !== undefined && draft.tasksOfNode(node.id).some(isRefused)
+      ? holderFor(currentSlotOn(draft, service, node.id))
+      : undefined
   // The dependency may create its next task later in this pass, which would not start another one.
   if (isUnderWay(service.updateStatus)) pass.wake(draft.nowMs + roomCheckMs)
   // On a site, the two updates may take the nodes in different orders, so any slot counts.
-  return needsRoomOnce(pass, `${client.name} ${service.id}`, () =>
-    slotsOf(draft.tasksOfService(service.id)).some(needsRoom),
+  return holderOnce(pass, `${client.name} ${service.id}`, () =>
+    slotsOf(draft.tasksOfService(service.id)).values().map(holderFor).find(Boolean),
   )
 }
 
@@ -82,8 +80,8 @@ export function roomNeededFrom({ draft }: ControlPass, client: Service): readonl
     const room = own && obstacleOf(task, own)
     if (room?.type !== 'room' || !room.awaited.some(isOwn)) return []
     // The room of one replica may be enough.
-    const key = indispensable(draft, task, room).find(isOwn)?.slot.key
-    return key && room.node ? { task, key, nodeId: room.node.id } : []
+    const slot = indispensable(draft, task, room).find(isOwn)?.slot
+    return slot && room.node ? { task, slot, nodeId: room.node.id } : []
   })
 }
 

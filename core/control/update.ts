@@ -52,7 +52,7 @@ import { fallbackOn } from './version/node-version.ts'
 import { isRefused, roomCheckMs } from './version/obstacle.ts'
 import type { SlotState } from './version/slot-state.ts'
 import { slotStatesOf, statesOfSlots } from './version/slot-state.ts'
-import { slotsInTheWay } from './yield-room.ts'
+import { slotInTheWay } from './yield-room.ts'
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the
@@ -76,7 +76,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const states = statesOf(pass, service, slots)
   const progress = progressOf(pass, service, states)
   if (isUnderWay(status) && hasEnded(pass, service, progress)) return
-  const inTheWay = slotsInTheWay(pass, service)
+  const inTheWay = slotInTheWay(pass, service)
   if (isUnderWay(status)) deferSurplus(pass, service, progress, inTheWay)
   const waiting = progress.slots.filter(
     ({ state, role }) => role !== 'spent' && isWaiting(pass, service, state.slot),
@@ -92,8 +92,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
     waiting.map(({ state }) => state),
   )) {
     // A node on which the old version fails has nothing to lose, and so takes no place in a wave.
-    // The slots that have a place cannot go on before a slot that is in the way.
-    const isUrgent = wasFailing || inTheWay.has(slot.key)
+    const isUrgent = wasFailing || slot.key === inTheWay
     const spare = isUrgent ? Infinity : isUnplaced(slot) ? asideCount : 0
     if (room + spare <= 0 || isInBackoff(pass, current, slot)) continue
     beginSlot(pass, current, slot)
@@ -163,14 +162,14 @@ function deferSurplus(
   pass: ControlPass,
   service: Service,
   progress: Progress,
-  inTheWay: ReadonlySet<string>,
+  inTheWay: string | undefined,
 ): void {
   const surplusCount = -roomOf(service, progress)
   if (surplusCount <= 0) return
   const mayWait = ({ slot, task, wasFailing }: SlotState): boolean =>
     slot.number === 0 &&
     !wasFailing &&
-    !inTheWay.has(slot.key) &&
+    slot.key !== inTheWay &&
     slot.active.some(isUp) &&
     !isStarted(task) &&
     task.status.state !== 'preparing'

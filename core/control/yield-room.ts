@@ -1,49 +1,67 @@
-// This controller stops the old task of a client early, if a dependency needs its room and the client cannot go
-// first (room-order.ts). That is the case if the dependency is a job, has no working old version, or has
-// `restart: true`. It is the only exception to rule 1 of docs/releases.md that Skep chooses itself.
+// This controller stops the old task of a client early, if the repair of a failing dependency needs its room. The
+// client cannot go first (room-order.ts), and could not be deployed on its own either, because it would wait for
+// the dependency. This is an exception to rule 1 of docs/releases.md.
 //
 //   db     old, unhealthy ------------------------------> stopped    new runs
 //   web    old runs ----- new is prepared --> old stops                       new runs
 //
-// The successor must be prepared on that node, so that the client never stops for a version that cannot follow.
+// The successor must be prepared, so that the client never stops for a version that cannot follow. A client whose
+// dependency works is never stopped, because its old version may not fit again if the release fails.
 
-import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
 import { isWaitingVersion, type Task } from '../object/task.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
-import { roomNeededFrom } from './room-order.ts'
+import { type Need, roomNeededFrom } from './room-order.ts'
 import { isActive, putShutdown, slotsOf, unendedOf } from './slots.ts'
+import { isDirty } from './task-change.ts'
+import { failureOf } from './version/failure.ts'
 import { serviceOn } from './version/node-version.ts'
-import { isShrinking, roomCheckMs } from './version/obstacle.ts'
+import { isShrinking, roomCheckMs, slotOf } from './version/obstacle.ts'
 
 export function yieldRoom(pass: ControlPass, service: Service): void {
-  const keys = slotsInTheWay(pass, service)
-  if (keys.size === 0) return
-  for (const { key, active } of slotsOf(tasksIn(pass, service))) {
-    const successor = active.at(-1)
-    if (!keys.has(key) || successor?.status.state !== 'ready' || !isWaitingVersion(successor))
-      continue
-    for (const old of active.slice(0, -1)) putShutdown(pass, { ...old, hasYielded: true })
+  for (const need of needsOf(pass, service)) {
+    const [successor, ...older] = need.slot.active.toReversed()
+    if (successor?.status.state !== 'ready' || !isWaitingVersion(successor)) continue
+    if (!isRepair(pass, need.task) || !leadsTo(pass, service, need)) continue
+    for (const old of older) putShutdown(pass, { ...old, hasYielded: true })
   }
 }
 
-/** Returns the keys of the slots whose old task keeps a service from starting, for which their new version waits. */
-export function slotsInTheWay(pass: ControlPass, service: Service): ReadonlySet<string> {
+/** Returns the key of a slot that must have its turn next, because the slots that have a place wait for its room. */
+export function slotInTheWay(pass: ControlPass, service: Service): string | undefined {
+  const slots = needsOf(pass, service).map(({ slot }) => slot)
+  return (slots.find(({ active }) => active.some((task) => !isDirty(service, task))) ?? slots[0])
+    ?.key
+}
+
+/** Returns the room that the dependencies need from a service whose new version is waiting. */
+function needsOf(pass: ControlPass, service: Service): readonly Need[] {
   const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
-  if (!tasks.some(isWaitingVersion) || !tasks.some((task) => isShrinking(task, service)))
-    return new Set()
+  const waiting = tasks.filter((task) => task.hold !== undefined && !isDirty(service, task))
+  if (waiting.length === 0 || !tasks.some((task) => isShrinking(task, service))) return []
   // The tasks of an indirect dependency start no pass for this service.
   pass.wake(pass.draft.nowMs + roomCheckMs)
-  return new Set(
-    roomNeededFrom(pass, service)
-      .filter(({ task, nodeId }) => leadsTo(pass, service, task, nodeId))
-      .map(({ key }) => key),
+  if (!waiting.some(({ hold, nodeId }) => hold && findWait(pass, service, hold.isAgain, nodeId)))
+    return []
+  return roomNeededFrom(pass, service).filter(({ slot }) =>
+    slot.active.some((task) => tasks.includes(task)),
+  )
+}
+
+/** Reports whether the task is to replace a server that is failing or has stopped. */
+function isRepair({ draft }: ControlPass, task: Task): boolean {
+  const older = (slotOf(draft, task)?.tasks ?? []).filter(
+    (each) => each.specVersion < task.specVersion,
+  )
+  return (
+    task.jobIteration === undefined &&
+    slotsOf(older).some((slot) => slot.active.length === 0 || failureOf(slot, draft.nowMs))
   )
 }
 
 /** Reports whether the service is waiting for the task's service at this moment, directly or through others. */
-function leadsTo(pass: ControlPass, service: Service, task: Task, nodeId: NodeId): boolean {
+function leadsTo(pass: ControlPass, service: Service, { task, nodeId }: Need): boolean {
   const { draft } = pass
   // `findWait` ignores the dependencies that close a cycle, so the loop ends.
   let wait = findWait(pass, service, false, nodeId)

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { restartAfterLabel } from '../../../core/object/dependency.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, Shops, withLabels } from './support/shops.ts'
 import type { Entry, Services } from './support/site.ts'
@@ -64,38 +65,35 @@ for (const [kind, adapt] of [
   const following = (entry: Entry): Entry => withLabels(entry, { [restartAfterLabel]: 'shop_db' })
   const oldPair = { db: part(1, 3), web: part(1, 5, 'shop_db:healthy') }
   const newPair = { db: part(2, 4), web: part(2, 4, 'shop_db:healthy') }
-  const stories: Record<string, readonly [before: Services, after: Services, starts: string]> = {
-    'is unhealthy': [oldPair, newPair, 'db web'],
-    'keeps crashing': [oldPair, newPair, 'db web'],
-    'is new': [{ web: part(1, 5) }, newPair, 'db web'],
-    'restarts its client': [
-      { ...oldPair, web: following(oldPair.web) },
-      { ...newPair, web: following(newPair.web) },
-      'db web',
-    ],
-    'is a job': [
-      { job: job(1, 0), web: part(1, 8, 'shop_job:completed') },
-      { job: job(2, 1), web: part(2, 7, 'shop_job:completed') },
-      'job web',
-    ],
-    'is unhealthy, behind a migration': [
-      { ...oldPair, job: job(1, 0, 'shop_db:healthy'), web: part(1, 5, 'shop_job:completed') },
-      { ...newPair, job: job(2, 0, 'shop_db:healthy'), web: part(2, 4, 'shop_job:completed') },
+  const migrating = (version: number, sizeGiB: number, pair: Services): Services => ({
+    ...pair,
+    job: job(version, 0, 'shop_db:healthy'),
+    web: part(version, sizeGiB, 'shop_job:completed'),
+  })
+  const withFailingDatabase = (files: Services, image: string, boxes = 'abc'): Shops => {
+    const site = new Shops(boxes).settle(files)
+    for (const task of site.cluster.view.tasksOfService(site.service('db').id)) {
+      site.fail(`${task.nodeId} db 1`, image)
+      site.cluster.kill(task.id, 1, task.nodeId)
+    }
+    site.run(90).takeStarts()
+    return site
+  }
+
+  for (const [name, image, before, after, starts] of [
+    ['is unhealthy', 'sick', oldPair, newPair, 'db web'],
+    ['keeps crashing', 'doomed:500', oldPair, newPair, 'db web'],
+    [
+      'fails behind a migration',
+      'sick',
+      migrating(1, 5, oldPair),
+      migrating(2, 4, newPair),
       'db job web',
     ],
-  }
-  for (const [name, [before, after, starts]] of Object.entries(stories)) {
+  ] as const) {
     t.test(`on ${kind}, a client stops early for a dependency that ${name}`, async (t) => {
-      const site = new Shops('abc').settle(before)
-      const fault = name.includes('unhealthy') ? 'sick' : name.includes('crashing') && 'doomed:500'
-      for (const box of fault ? site.boxes : []) {
-        site.fail(`${box} db 1`, fault || '')
-        const [task] = site.cluster.view
-          .tasksOfNode(box)
-          .filter((each) => /db/.test(each.serviceName))
-        site.cluster.kill(task.id, 1, box)
-      }
-      site.run(90).deploy(after)
+      const site = withFailingDatabase(before, image)
+      site.deploy(after)
       t.equal(site.run(300).history.good, 2)
       t.equal(site.versions(), '2 2 2')
       const order = site.starts.flatMap((each) => /^. (\w+) 2$/.exec(each)?.[1] ?? [])
@@ -103,28 +101,50 @@ for (const [kind, adapt] of [
     })
   }
 
-  t.test(
-    `on ${kind}, a client that has stopped early returns if its dependency fails`,
-    async (t) => {
-      const [before, after] = stories['is a job']
-      const site = new Shops('a').settle(before).fail('a job 2')
-      site.takeStarts()
-      site.deploy(after)
-      t.same(site.run(300).takeStarts(), ['a job 2', 'a web 1'])
-      t.equal(site.versions(), '1')
-    },
-  )
+  t.test(`on ${kind}, a client that has stopped early returns if the repair fails`, async (t) => {
+    const site = withFailingDatabase(oldPair, 'sick', 'a').fail('a db 2', 'broken')
+    site.deploy(newPair)
+    t.equal(site.run(300).versions(), '1')
+  })
 
   t.test(`on ${kind}, a client does not stop before it has its new image`, async (t) => {
-    const [before, after] = stories['is a job']
-    const site = new Shops('a').settle(before)
+    const site = withFailingDatabase(oldPair, 'sick', 'a')
     const pulledAtMs = site.cluster.nowMs + 400_000
     site.cluster.pullMsOf = (_node, { serviceName }) =>
       /web/.test(serviceName) ? Math.max(0, pulledAtMs - site.cluster.nowMs) : 0
-    site.takeStarts()
-    site.deploy(after)
-    t.same(site.run(390).takeStarts(), [])
+    site.deploy(newPair)
+    t.notMatch(site.run(390).starts.join(), /web/)
     t.equal(site.versions(), '1')
     t.equal(site.run(200).versions(), '2')
   })
+
+  const stuck: Record<string, readonly [before: Services, after: Services]> = {
+    'is new': [{ web: part(1, 5) }, newPair],
+    'restarts its client': [
+      { ...oldPair, web: following(oldPair.web) },
+      { ...newPair, web: following(newPair.web) },
+    ],
+    'is a job': [
+      { job: job(1, 0), web: part(1, 8, 'shop_job:completed') },
+      { job: job(2, 1), web: part(2, 7, 'shop_job:completed') },
+    ],
+  }
+  for (const [name, [before, after]] of Object.entries(stuck)) {
+    t.test(`on ${kind}, a client serves and gives advice if its dependency ${name}`, async (t) => {
+      const site = new Shops('a').settle(before)
+      site.deploy(after)
+      t.equal(site.run(120).versions(), '1')
+      t.match(
+        JSON.stringify(conditionsOf(site.cluster.view, { nowMs: site.cluster.nowMs })),
+        /deploy the change of shop_web on its own first/,
+      )
+      const { resources } = after['web'].task
+      site.settle({
+        ...before,
+        web: { ...before['web'], task: { ...before['web'].task, resources } },
+      })
+      site.deploy(after)
+      t.equal(site.run(120).versions(), '2', 'the advice works')
+    })
+  }
 }

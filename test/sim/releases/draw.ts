@@ -210,8 +210,7 @@ function drawRelease(draw: Draw, { parts, odd, isTight }: Setting): Release {
     const at = dice.whole(0, servers.length - 2)
     const keys = [servers[at] ?? '', dice.of(servers.slice(at + 1))]
     if (dice.chance(0.3)) keys.reverse()
-    const isForJob = parts.some(({ key }) => key === 'migrate') && dice.chance(0.15)
-    return { do: 'release', keys: isForJob ? ['web', 'migrate'] : keys, isShifting: true, ...flags }
+    return { do: 'release', keys, isShifting: true, ...flags }
   }
   const web = parts.filter(({ key }) => key === 'web')
   const { key, kind, healthyAfterS } = dice.of(often(draw, 'past', 0.7, 0.2) ? web : parts)

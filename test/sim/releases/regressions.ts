@@ -1736,20 +1736,35 @@ export const regressions: Readonly<Record<string, Plan>> = {
     odd: {},
     steps: [{ do: 'calm' }, { do: 'release', keys: ['web', 'db'], isShifting: true }],
   },
-  'a job does not wait for room on a node that cannot take the update': {
+  'a replica does not wait for room on a node that cannot take the update': {
     isFleet: false,
     isTight: true,
     parts: [
-      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
-      { key: 'migrate', kind: 'migration', needs: {} },
-      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'db', kind: 'server', needs: {}, replicas: 1 },
+      { key: 'web', kind: 'server', needs: { db: 'started' } },
     ],
     nodes: ['n1', 'n2', 'n3'],
     odd: { a: 'full' },
     steps: [
-      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'release', keys: ['cache', 'web'], isShifting: true },
       { do: 'calm' },
-      { do: 'release', keys: ['web', 'migrate'], isShifting: true },
+      { do: 'release', keys: ['web', 'db'], isShifting: true },
+    ],
+  },
+  'a client takes its turn on the node on which its dependency needs the room': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, memoryGiB: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db'], flaw: 'sick' },
+      { do: 'crash', key: 'db', node: 'n3' },
+      { do: 'release', keys: ['web', 'db'], isShifting: true, isGuarded: true },
     ],
   },
 }
