@@ -296,7 +296,7 @@ export class Oracle {
       plan.parts.some((part) => part.kind === 'server' && hasFlaw(lastOf(part))) ||
       (version.number < last.number && (returnSinceMs > 0 || this.#hasSeenFlaw)) ||
       // After the deployment of older files, a rollback leads to a higher number.
-      (returnSinceMs > 0 && isFlawed(last))
+      (returnSinceMs > 0 && earlier.some((each) => each.version === version))
     const isOpen = nowMs < (this.#openAtMs.get(node) ?? -Infinity) + 60_000
     // A box that has lost its power or its link, or was paused, after its admission finishes when it returns.
     const { fromMs = 0, toMs = 0 } = this.#outages.get(node) ?? {}
