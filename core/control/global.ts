@@ -7,7 +7,7 @@ import type { Node } from '../object/node.ts'
 import { isAvailable } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, TaskVersion } from '../object/service.ts'
-import { isEnded, isPrevented, mayRun, slotKey, type Task } from '../object/task.ts'
+import { isPrevented, mayRun, slotKey, type Task } from '../object/task.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
@@ -156,9 +156,8 @@ function findInterrupted(
     (state.obstacle.type !== 'download' || state.task.status.download !== undefined)
   // In a rollback, the operator does not expect the replaced version to start.
   if (!isStuck && (!isWaiting || isRolledBack(service))) return undefined
-  // The old version must not take back the room that it has given to a dependency, unless that has failed to use it.
-  const yielded = tasks.slice(tasks.indexOf(last)).filter(({ hasYielded }) => hasYielded)
-  if (yielded.some(({ status }) => !isStuck || !isEnded(status.state))) return undefined
+  // The dependency may still need the room of a second client, and then has yet to take that of this one.
+  if (!isStuck && tasks.slice(tasks.indexOf(last)).some((task) => task.hasYielded)) return undefined
   // A task that found no place is stopped again, and must not be created without end.
   const isRefusedBefore = tasks
     .slice(tasks.indexOf(last) + 1)

@@ -30,6 +30,8 @@ const holderOnce = oncePerPass<string | undefined>()
 export interface Need {
   readonly task: Task
   readonly slot: TaskSlot
+  /** One slot of each service whose room the task needs, including `slot`. */
+  readonly holders: readonly AwaitedSlot[]
   readonly nodeId: NodeId
 }
 
@@ -80,8 +82,11 @@ export function roomNeededFrom({ draft }: ControlPass, client: Service): readonl
     const room = own && obstacleOf(task, own)
     if (room?.type !== 'room' || !room.awaited.some(isOwn)) return []
     // The room of one replica may be enough.
-    const slot = indispensable(draft, task, room).find(isOwn)?.slot
-    return slot && room.node ? { task, slot, nodeId: room.node.id } : []
+    const holders = indispensable(draft, task, room).filter(
+      ({ service }, at, all) => all.findIndex((each) => each.service === service) === at,
+    )
+    const slot = holders.find(isOwn)?.slot
+    return slot && room.node ? { task, slot, holders, nodeId: room.node.id } : []
   })
 }
 

@@ -5,15 +5,15 @@
 //   db     old, unhealthy ------------------------------> stopped    new runs
 //   web    old runs ----- new is prepared --> old stops                       new runs
 //
-// The successor must be prepared, so that the client never stops for a version that cannot follow. A client whose
-// dependency works is never stopped, because its old version may not fit again if the release fails.
+// The successors of all such clients must be prepared, so that none stops for a version that cannot follow. A client
+// whose dependency works is never stopped, because its old version may not fit again if the release fails.
 
 import type { Service } from '../object/service.ts'
-import { isWaitingVersion, type Task } from '../object/task.ts'
+import { isStarted, isWaitingVersion, mayRun, type Task } from '../object/task.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { type Need, roomNeededFrom } from './room-order.ts'
-import { isActive, putShutdown, slotsOf, unendedOf } from './slots.ts'
+import { isActive, putShutdown, slotsOf, type TaskSlot, unendedOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { failureOf } from './version/failure.ts'
 import { serviceOn } from './version/node-version.ts'
@@ -21,11 +21,17 @@ import { isShrinking, roomCheckMs, slotOf } from './version/obstacle.ts'
 
 export function yieldRoom(pass: ControlPass, service: Service): void {
   for (const need of needsOf(pass, service)) {
-    const [successor, ...older] = need.slot.active.toReversed()
-    if (successor?.status.state !== 'ready' || !isWaitingVersion(successor)) continue
+    if (!need.holders.every(({ slot }) => canStop(slot))) continue
     if (!isRepair(pass, need.task) || !leadsTo(pass, service, need)) continue
-    for (const old of older) putShutdown(pass, { ...old, hasYielded: true })
+    for (const old of need.slot.active.slice(0, -1)) putShutdown(pass, { ...old, hasYielded: true })
   }
+}
+
+function canStop({ active }: TaskSlot): boolean {
+  const [successor, ...older] = active.toReversed()
+  // The room of a stopped task is free immediately, although its node may be about to start it.
+  const isLaunching = older.some((old) => mayRun(old) && !isStarted(old))
+  return successor?.status.state === 'ready' && isWaitingVersion(successor) && !isLaunching
 }
 
 /** Returns the key of a slot that must have its turn next, because the slots that have a place wait for its room. */

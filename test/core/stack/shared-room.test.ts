@@ -4,7 +4,7 @@ import t from 'tap'
 import { restartAfterLabel } from '../../../core/object/dependency.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, Shops, withLabels } from './support/shops.ts'
+import { onEachNode, Shops, withLabels, withUpdate } from './support/shops.ts'
 import type { Entry, Services } from './support/site.ts'
 
 type Sizes = readonly [db: number, web: number, cache: number]
@@ -101,10 +101,38 @@ for (const [kind, adapt] of [
     })
   }
 
-  t.test(`on ${kind}, a client that has stopped early returns if the repair fails`, async (t) => {
-    const site = withFailingDatabase(oldPair, 'sick', 'a').fail('a db 2', 'broken')
-    site.deploy(newPair)
-    t.equal(site.run(300).versions(), '1')
+  const trio = (version: number, own: number, client: number): Services => ({
+    db: part(version, own),
+    web: part(version, client, 'shop_db:healthy'),
+    api: part(version, client, 'shop_db:healthy'),
+  })
+
+  t.test(`on ${kind}, clients that have stopped early return if the repair fails`, async (t) => {
+    const site = withFailingDatabase(trio(1, 2, 3), 'sick', 'a').fail('a db 2', 'broken')
+    site.cluster.pullMsOf = (_node, { serviceName }) => (/api/.test(serviceName) ? 7_000 : 0)
+    const after = trio(2, 4, 2)
+    site.deploy({
+      ...after,
+      web: withUpdate(after['web'], { failureAction: 'pause' }),
+      api: withUpdate(after['api'], { failureAction: 'pause' }),
+    })
+    t.same([site.run(300).versions(), site.versions('api')], ['1', '1'])
+  })
+
+  t.test(`on ${kind}, two clients stop early only when both have their images`, async (t) => {
+    const site = withFailingDatabase(trio(1, 2, 3), 'sick', 'a')
+    const pulledAtMs = site.cluster.nowMs + 100_000
+    site.cluster.pullMsOf = (_node, { serviceName }) =>
+      /api/.test(serviceName) ? Math.max(0, pulledAtMs - site.cluster.nowMs) : 0
+    site.deploy(trio(2, 4, 2))
+    t.equal(site.run(95).versions(), '1')
+    t.same(
+      site
+        .run(100)
+        .takeStarts()
+        .filter((each) => !/db/.test(each)),
+      ['a api 2', 'a web 2'],
+    )
   })
 
   t.test(`on ${kind}, a client does not stop before it has its new image`, async (t) => {

@@ -1736,22 +1736,6 @@ export const regressions: Readonly<Record<string, Plan>> = {
     odd: {},
     steps: [{ do: 'calm' }, { do: 'release', keys: ['web', 'db'], isShifting: true }],
   },
-  'a replica does not wait for room on a node that cannot take the update': {
-    isFleet: false,
-    isTight: true,
-    parts: [
-      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2 },
-      { key: 'db', kind: 'server', needs: {}, replicas: 1 },
-      { key: 'web', kind: 'server', needs: { db: 'started' } },
-    ],
-    nodes: ['n1', 'n2', 'n3'],
-    odd: { a: 'full' },
-    steps: [
-      { do: 'release', keys: ['cache', 'web'], isShifting: true },
-      { do: 'calm' },
-      { do: 'release', keys: ['web', 'db'], isShifting: true },
-    ],
-  },
   'a client takes its turn on the node on which its dependency needs the room': {
     isFleet: false,
     isTight: true,
@@ -1765,6 +1749,23 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['db'], flaw: 'sick' },
       { do: 'crash', key: 'db', node: 'n3' },
       { do: 'release', keys: ['web', 'db'], isShifting: true, isGuarded: true },
+    ],
+  },
+  'a replica does not wait for room on a node that cannot take the update': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, healthyAfterS: 1 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' } },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full' },
+    steps: [
+      { do: 'release', keys: ['cache', 'web'], isShifting: true },
+      { do: 'calm' },
+      { do: 'release', keys: ['db'], flaw: 'crash', thenS: 200 },
+      { do: 'release', keys: ['web', 'db'], isShifting: true },
     ],
   },
 }
