@@ -845,6 +845,20 @@ check('room that an update is about to free is awaited', [
   ],
 ])
 
+t.test('a replica waits for the room of a node whose update is not stuck', async (t) => {
+  const next = { ...needing(db, 2), specVersion: 2 }
+  const olds = ['a', 'b'].map((nodeId) => running(needing(oldOf(db), 6), 99, { nodeId }))
+  const nodeOf = (objects) =>
+    stateOf(grown, [box('a'), box('b'), next, ...olds, refused(grown), ...objects]).obstacle.node
+      ?.id
+  t.equal(nodeOf([]), 'a')
+  t.equal(nodeOf(loop(next)), 'b', 'a failure')
+  t.equal(nodeOf([preparing(next, 1)]), 'a', 'a download')
+  t.equal(nodeOf([preparing(next, 999)]), 'b', 'a slow download')
+  const slow = [preparing(next, 999), { ...preparing(next, 999), nodeId: 'b' }]
+  t.equal(nodeOf(slow), 'a', 'no better node')
+})
+
 t.test('each replica without a node has its own obstacle', async (t) => {
   const replicas = [
     refused(grown),
