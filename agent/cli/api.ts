@@ -300,6 +300,11 @@ function commonVersion(offered: string): string {
   return compareVersions(offered, commandVersionMax) < 0 ? offered : commandVersionMax
 }
 
+/** Reports whether the server has refused the request with HTTP status 403. */
+export function isForbidden(error: unknown): error is CodedError {
+  return error instanceof CodedError && error.detail['status'] === 403
+}
+
 /** An older agent passes a request that it does not know to its engine. These texts are Docker's and Podman's. */
 export function isMissingRoute(error: unknown): boolean {
   if (hasCode(error, 'not-found')) return /page not found|daemon: Not Found$/.test(error.message)

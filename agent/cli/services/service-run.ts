@@ -4,7 +4,7 @@
 
 import { Writable } from 'node:stream'
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { type CodedError, hasCode } from '../../../core/base/error.ts'
 import { splitWords } from '../../../core/base/words.ts'
 import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import { oneOffLabel } from '../../../core/object/one-off.ts'
@@ -15,7 +15,7 @@ import { type OneOffOptions, oneOffSpec } from '../../../core/spec/one-off.ts'
 import { parseServiceSpec, serviceSpecJson } from '../../../core/spec/service-json.ts'
 import { withoutStop } from '../../../core/spec/stopped.ts'
 import { systemClock } from '../../base/clock.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
+import { type ApiClient, formatFilters, isForbidden } from '../api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf, unlessFailing } from '../command.ts'
 import { streamOptions } from '../containers/conversation.ts'
@@ -264,7 +264,7 @@ async function chooseStreams(
 function mayAttach(api: ApiClient): Promise<boolean> {
   return api.get('/containers/json', { query: { limit: '1' } }).then(
     () => true,
-    (error: unknown) => !(error instanceof CodedError && error.detail['status'] === 403),
+    (error: unknown) => !isForbidden(error),
   )
 }
 

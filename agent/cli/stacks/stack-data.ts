@@ -7,6 +7,7 @@ import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { volumeName } from '../../../core/object/stack-names.ts'
 import { isReplicaMount, replicaPathOf } from '../../../core/object/volume/replica-volumes.ts'
 import { isDirectoryName } from '../../../core/object/volume/volume.ts'
+import { isForbidden } from '../api.ts'
 import type { MountJson, ServiceJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { flagValues } from '../flags/flags.ts'
@@ -43,7 +44,7 @@ export async function confirmVolumes(context: CommandContext): Promise<readonly 
   }
   // Only an administrator may inspect or delete a volume, and any other client must fail this early.
   await api.get(`/skep/volumes/${encodeURIComponent(first.Name)}`).catch((error: unknown) => {
-    if (!(error instanceof CodedError) || error.detail['status'] !== 403) throw error
+    if (!isForbidden(error)) throw error
     throw exitError(
       'nothing was removed, because only the role admin may delete volumes: omit --volumes, or use a key with that role',
       1,

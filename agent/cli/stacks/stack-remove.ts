@@ -2,7 +2,7 @@
 // its dependencies.
 
 import { startGroups } from '../../../core/stack/order.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
+import { type ApiClient, formatFilters, isForbidden } from '../api.ts'
 import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, messageOf, throwAll } from '../command.ts'
@@ -12,7 +12,13 @@ import { waitUntilStopped } from '../tasks/stop-wait.ts'
 import { shouldWait } from '../wait-limit.ts'
 import { warnOfLostTasks } from './lost-tasks.ts'
 import { warnOfServiceName } from './project-names.ts'
-import { checkStackName, sourcePath, sourcesByStack, stackFilter } from './stack-list.ts'
+import {
+  checkStackName,
+  readLeftStack,
+  sourcePath,
+  sourcesByStack,
+  stackFilter,
+} from './stack-list.ts'
 
 /** The objects that belong to a stack. */
 interface StackObjects {
@@ -61,6 +67,9 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
       ...networks.map(({ Id: id, Name: name = '' }) => ({ kind: 'network', id, name })),
     ]
     if (all.length === 0) {
+      // A key for another stack sees no objects either.
+      const refusal = await readLeftStack(api, stack).catch((error: unknown) => error)
+      if (isForbidden(refusal)) throw refusal
       if (volumes.length + secrets.length === 0)
         writeLine(io.stderr, `Nothing found in stack: ${stack}`)
       if (!flags.isSet('compose-file')) await warnOfServiceName(context, stack)

@@ -5,6 +5,7 @@ import { formatIp, parseIp } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
+import { isForbidden } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
@@ -131,7 +132,7 @@ async function search(context: CommandContext, name: string): Promise<InspectedO
       // also be unknown to the agent, or hidden from the user's role.
       const isOptional = kind.name === 'image' || kind.type === undefined
       const isSkipped = isOptional && hasCode(error, 'bad-request', 'not-supported')
-      const isHidden = error instanceof CodedError && error.detail['status'] === 403
+      const isHidden = isForbidden(error)
       // The managers know a task even while the node of its container is down.
       const isAway =
         kind.name === 'container' && target?.type === 'task' && hasCode(error, 'unavailable')

@@ -2,7 +2,7 @@
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { builtImageName } from '../../../../core/compose/service/build.ts'
-import { type ApiClient, formatFilters } from '../../api.ts'
+import { type ApiClient, formatFilters, isForbidden } from '../../api.ts'
 import { type CommandContext, exitError, unlessFailing } from '../../command.ts'
 import { withDefaultTag } from '../../images/image-names.ts'
 import type { InspectedJson } from '../../images/push.ts'
@@ -30,7 +30,7 @@ export async function pushObstacle(context: CommandContext): Promise<string | un
     await context.api.get('/images/json', { query: { filters } })
     return undefined
   } catch (error) {
-    if (!(error instanceof CodedError) || error.detail['status'] !== 403) throw error
+    if (!isForbidden(error)) throw error
     return 'only an access key with the role admin may push images'
   }
 }

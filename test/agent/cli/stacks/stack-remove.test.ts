@@ -26,6 +26,16 @@ t.test('the removal of a stack names the lost nodes that may still run it', asyn
   })
 })
 
+t.test('the removal fails if the key is for another stack', async (t) => {
+  const message = 'this key is for stack blog: use a key for stack shop'
+  const server = await startApiServer({
+    'GET /skep/stacks/shop/rules': () => ({ status: 403, body: { message } }),
+    'GET /': () => ({ body: [] }),
+  })
+  t.teardown(server.close)
+  t.match(await run(['-H', server.host, 'stack', 'rm', 'shop']), { exitCode: 1, err: message })
+})
+
 for (const fate of ['keeps', 'deletes']) {
   t.test(
     `the wait ends with a warning if the leader ${fate} the task of a node that it loses`,
