@@ -28,6 +28,7 @@ import { describeVolume } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
+import { nodeSelector } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import type { CommandAnswer } from './command.ts'
 import { removeNode } from './node.ts'
@@ -93,7 +94,7 @@ export function cancelReplacement(draft: Draft, command: Of<'node.replace-cancel
   draft.put<Node>(node)
   const warnings = replacement.restored.map(
     ({ name }) =>
-      `The data of ${replacement.oldHostname} is still in ${describeVolume(name)}. Before you activate the node, remove that data, or put the previous files back with "${volumeCommand('restore --undo', name, node.id)}".`,
+      `The data of ${replacement.oldHostname} is still in ${describeVolume(name)}. Before you activate the node, remove that data, or put the previous files back with "${volumeCommand('restore --undo', name, nodeSelector(draft, node))}".`,
   )
   return { id: node.id, warnings }
 }

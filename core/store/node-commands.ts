@@ -11,10 +11,15 @@ import type { View } from './view.ts'
  * Names a node in a command. A node chooses its own host name, so that name may be shared by the boxes of one
  * disk image, or may be meant to direct the command to another machine.
  */
-export function nodeWord(view: View, node: Node): string {
+export function nodeSelector(view: View, node: Node): string {
   const name = node.description?.hostname ?? ''
   const isUnique = /^(?!self$)\w/.test(name) && view.nodesNamed(name).length === 1
-  return isUnique && !resemblesOtherId(view.all('node'), node, name) ? shellWord(name) : node.id
+  return isUnique && !resemblesOtherId(view.all('node'), node, name) ? name : node.id
+}
+
+/** Returns `nodeSelector`, quoted for a shell. */
+export function nodeWord(view: View, node: Node): string {
+  return shellWord(nodeSelector(view, node))
 }
 
 /** Reports whether `agent node exec` reaches the node. One that is down without `downAtMs` has only reported a fault. */

@@ -5,6 +5,7 @@ import { nodeName } from '../object/node.ts'
 import { placesByNode, type VolumePlace } from '../object/volume/volume.ts'
 import { copiedNames } from '../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
+import { nodeSelector } from './node-commands.ts'
 import type { View } from './view.ts'
 
 /** Returns the groups that contain the volume. Each node that uses the volume has at most one. */
@@ -36,10 +37,8 @@ export function placeOn(
 export function selectorOf(view: View, nodeId: NodeId, name: string): string | undefined {
   if ((view.get('volume', name)?.places.length ?? 0) <= 1) return undefined
   // A node may have a `backupName` because its host name is ambiguous.
-  const hostname = nameOfNode(view, nodeId)
-  const isAmbiguous =
-    view.get('node', nodeId)?.backupName !== undefined || view.nodesNamed(hostname).length > 1
-  return isAmbiguous ? nodeId : hostname
+  const node = view.get('node', nodeId)
+  return node === undefined || node.backupName !== undefined ? nodeId : nodeSelector(view, node)
 }
 
 /** Reports whether the node has a copy of the volume, which includes a copy that it must delete. */
