@@ -77,8 +77,6 @@ export const downloadMsMax = 2 * minuteMs
 
 /** Other nodes go on after a node has waited this long for a dependency to start or to complete. */
 export const startMsMax = 10 * minuteMs
-/** The new tasks of a box may wait for each other in a circle, until room-order.ts has chosen their order. */
-const orderMsMax = 30_000
 
 /** The first row that applies decides. */
 const table: readonly ((subject: Subject) => Phase | undefined)[] = [
@@ -342,6 +340,7 @@ function followWaits(
   const keyOf = ({ tasks: [task], key }: TaskSlot): string => `${task?.serviceId} ${key}`
   const awaited = new Map(first.map((each) => [keyOf(each.slot), each]))
   let { excusedAtMs } = state
+  const waiting = [state]
   for (const each of awaited.values()) {
     const other = directStateOf(scope, each)
     if (other.type === 'failed') excusedAtMs = -Infinity
@@ -349,16 +348,15 @@ function followWaits(
       excusedAtMs = Math.min(excusedAtMs, other.task.status.atMs + startMsMax)
     if (other.type !== 'blocked') continue
     excusedAtMs = Math.min(excusedAtMs, other.excusedAtMs)
-    const further = 'awaited' in other.obstacle ? other.obstacle.awaited : []
-    // A service that has the room of its dependency goes first, so the two do not block each other.
-    const isSwapped = first.includes(each) && other.obstacle.type !== state.obstacle.type
-    for (const next of further)
-      if (!isSwapped || keyOf(next.slot) !== keyOf(state.slot)) awaited.set(keyOf(next.slot), next)
+    if (!('awaited' in other.obstacle)) continue
+    waiting.push(other)
+    for (const next of other.obstacle.awaited) awaited.set(keyOf(next.slot), next)
   }
   if (awaited.has(keyOf(state.slot))) {
-    const agreedAtMs = state.task.createdAtMs + orderMsMax
-    const isAgreeing = isOnEachNode(state.task.serviceLabels) && agreedAtMs > scope.nowMs
-    excusedAtMs = isAgreeing ? Math.min(excusedAtMs, agreedAtMs) : -Infinity
+    // If a service has the room of its dependency, room-order.ts ends the circle once an old version serves.
+    const mayEnd = waiting.some(({ obstacle }) => obstacle.type !== state.obstacle.type)
+    const sinceMs = waiting.reduce((ms, { task }) => Math.max(ms, task.status.atMs), -Infinity)
+    excusedAtMs = Math.min(excusedAtMs, mayEnd ? sinceMs + startMsMax : -Infinity)
   }
   const isUnfit = state.obstacle.type === 'room' && excusedAtMs === -Infinity
   return { ...state, excusedAtMs, obstacle: isUnfit ? { type: 'unfit' } : state.obstacle }

@@ -1768,4 +1768,43 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web', 'db'], isShifting: true },
     ],
   },
+  'a box whose old database is still starting does not lack room': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 40 },
+      { key: 'migrate', kind: 'migration', needs: { db: 'healthy' } },
+      { key: 'api', kind: 'server', needs: { migrate: 'completed' }, memoryGiB: 2 },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'calm' },
+      { do: 'release', keys: ['api', 'db'], isShifting: true, isPilot: true },
+      { do: 'drain', node: 'b', forS: 20 },
+    ],
+  },
+  'a client that has crashed for an hour recovers when its database is repaired': {
+    isFleet: false,
+    isMetered: true,
+    parts: [
+      {
+        key: 'db',
+        kind: 'server',
+        needs: {},
+        replicas: 1,
+        healthyAfterS: 40,
+        hasVolume: true,
+        isStartFirst: true,
+      },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, replicas: 2, isFragile: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'hung', z: 'slow' },
+    steps: [
+      { do: 'release', keys: ['db', 'web'], flaw: 'brief' },
+      { do: 'calm' },
+      { do: 'release', keys: ['db'], isGuarded: true },
+    ],
+  },
 }

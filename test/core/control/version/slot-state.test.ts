@@ -942,10 +942,14 @@ t.test('on a box, other waits of the service that has the room still count', asy
   const onBox = (of, needs?: string) =>
     withSpec(of, { labels: { ...fleet.spec.labels, ...(needs && { 'skep.depends-on': needs }) } })
   const database = needing(onBox(db), 6)
-  const stateWith = (needs: string, others, ageMs = 0) => {
+  const aged = (task, seconds: number) => ({
+    ...task,
+    status: { ...task.status, atMs: ago(seconds) },
+  })
+  const stateWith = (needs: string, others) => {
     const client = needing(onBox(fleet, needs), 2)
-    const waiting = { ...refused(database), createdAtMs: nowMs - ageMs }
-    const tasks = [running(needing(oldOf(client), 6), 99), held(client), waiting]
+    const waiting = [held(client), refused(database)].map((task) => aged(task, 999))
+    const tasks = [running(needing(oldOf(client), 6), 99), ...waiting]
     return describe(stateOf(database, [client, ...tasks, ...others]))
   }
   const [broken, between] = [onBox(first), onBox(first, 'db:healthy')]
@@ -955,9 +959,9 @@ t.test('on a box, other waits of the service that has the room still count', asy
     'a second dependency that crashes',
   )
   t.same(
-    [29_999, 30_000].map((ageMs) => stateWith('first:healthy', [between, held(between)], ageMs)),
-    ['blocked room', 'blocked unfit excused'],
-    'a dependency through another service, if the services do not agree on their order',
+    [599, 600].map((age) => stateWith('first:healthy', [between, aged(held(between), age)])),
+    ['blocked room', 'blocked room excused'],
+    'a circle that has lasted for ten minutes',
   )
 })
 
