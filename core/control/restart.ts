@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import type { NetworkId } from '../base/id.ts'
 import { indexBy } from '../base/maps.ts'
 import { formatDuration, hourMs, nsPerMs } from '../base/time.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
 import {
   compareInSlot,
@@ -20,6 +21,7 @@ import { formatRestartDelay } from '../object/task-failure.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import {
   decideRestart,
+  delayMsMax,
   failuresMin,
   fixedDelayMs,
   isPeriodic,
@@ -29,6 +31,7 @@ import {
   wasStable,
 } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
@@ -202,7 +205,9 @@ function replaceTask(
     decision.restarts.failures >= failuresMin &&
     hasCrashed(task) &&
     isEarlierFailure(pass.draft, { type: 'looping', task })
-  const delayMs = isAwaited ? fixedDelayMs(task) : decision.delayMs
+  const delayMs = isAwaited
+    ? fixedDelayMs(task)
+    : Math.min(decision.delayMs, delayLimitMs(pass.draft, task))
   const history = withFailedNode(decision.restarts, task, { isStable: wasStable(task) })
   const displacedFrom = task.status.state === 'orphaned' && task.slot > 0 ? task.nodeId : undefined
   const isSameVersion = isKept || !isDirty(service, task)
@@ -242,6 +247,16 @@ function replaceTask(
         }),
   })
   return true
+}
+
+/**
+ * A slot that has failed for an hour slows down. A deployment of its stack begins another hour, because it may
+ * repair a dependency, and the slot must then recover within the deployment's timeout.
+ */
+function delayLimitMs(draft: Draft, task: Task): number {
+  const rollout = historyOf(draft, task.serviceLabels[namespaceLabel] ?? '')?.rollout
+  const isRecent = draft.nowMs < (rollout?.startedAtMs ?? rollout?.sinceMs ?? -Infinity) + hourMs
+  return isRecent && hasCrashed(task) ? Math.max(delayMsMax, fixedDelayMs(task)) : Infinity
 }
 
 /** Explains why the replacement is delayed. */
