@@ -120,7 +120,7 @@ export function findWait(
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
     const isStuck = holder !== undefined && (replacement || !hasServed(pass.draft, dependency))
-    const reason = `which needs resources that ${holder} still reserves; deploy the change of ${holder} on its own first`
+    const reason = `which needs resources that ${holder} still reserves; first deploy your previous files with only the new reservation or ports of ${holder}`
     const text = formatTaskWait(
       waitOn(dependency, { ...dependencyState, ...(isStuck && { reason }) }),
     )

@@ -7,7 +7,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { Service } from '../object/service.ts'
-import { isAssigned, isUp, mayBeRunning, type Task } from '../object/task.ts'
+import { isAssigned, isUp, isWaitingVersion, mayBeRunning, type Task } from '../object/task.ts'
 import { windowsAt } from '../object/window.ts'
 import { findNodeSecrets } from '../schedule/node-secrets.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -22,7 +22,7 @@ import { slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isHalted, retryAtMs } from './update-settings.ts'
 import { fallbackOn, targetOn } from './version/node-version.ts'
-import { currentSlotOn } from './version/obstacle.ts'
+import { currentSlotOn, isRefused } from './version/obstacle.ts'
 import { hasPassedTrial } from './version/trial.ts'
 
 /** A job gets the new value in its next run. */
@@ -91,7 +91,8 @@ export function secretStateOn(
     const slot = isFollowing ? currentSlotOn(view, service, node.id) : undefined
     return (slot?.active ?? []).flatMap((task) => {
       if (hasOutdatedSecret(view, task, node)) return task === slot?.tasks.at(-1) ? [] : 'rejected'
-      return task.nodeSecrets && !hasPassedTrial(service, task, nowMs) ? 'trying' : []
+      const isBlocked = isWaitingVersion(task) || isRefused(task)
+      return task.nodeSecrets && !isBlocked && !hasPassedTrial(service, task, nowMs) ? 'trying' : []
     })
   })
   return states.includes('trying') ? 'trying' : states[0]

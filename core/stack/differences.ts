@@ -21,7 +21,8 @@ export function serviceDifferences(before: ServiceSpec, after: ServiceSpec): rea
 }
 
 /** These fields follow from others, so they are shown only if nothing else differs. */
-const derivedFields = /^(\S+(SecretID|ConfigID|\.Platforms\S+)|Labels\.com\.docker\.stack\.image):/
+const derivedFields =
+  /^(\S+(SecretID|ConfigID|\.Platforms\S+)|Labels\.(com\.docker\.stack\.image|io\.skep\.host-paths)):/
 
 /** Replaces the values of variables, which may be passwords, with their names. */
 export function withoutEnvValues(lines: readonly string[]): readonly string[] {

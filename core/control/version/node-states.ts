@@ -11,6 +11,7 @@ import type { BoxWait, Service } from '../../object/service.ts'
 import type { Task } from '../../object/task.ts'
 import { isPrevented } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
+import { parseTaskWait } from '../../object/task-wait.ts'
 import { outsideDataFailure } from '../../schedule/outside-data.ts'
 import { isStopped, withoutStop } from '../../spec/stopped.ts'
 import { historyOf, servicesOfStack } from '../../store/stack-history.ts'
@@ -173,6 +174,13 @@ function waitOf(
   { obstacle, excusedAtMs, task, tries }: Extract<SlotState, { readonly type: 'blocked' }>,
   nowMs: number,
 ): { readonly reason: string; readonly task: Task } | undefined {
+  const wait = parseTaskWait(task.status.error)
+  // A dependency without room does not know that the client has it.
+  const isInTheWay =
+    obstacle.type === 'dependency' &&
+    obstacle.awaited.some(({ slot }) => slot.active.some(isRefused))
+  if (isInTheWay && wait?.type === 'dependency' && wait.reason !== undefined)
+    return { reason: `it ${task.status.error}`, task }
   if (excusedAtMs > nowMs || obstacle.type === 'dependency') return undefined
   if (obstacle.type === 'download') return { reason: 'its image has not arrived yet', task }
   const cause = isRefused(task)

@@ -164,8 +164,10 @@ for (const [kind, adapt] of [
       t.equal(site.run(120).versions(), '1')
       t.match(
         JSON.stringify(conditionsOf(site.cluster.view, { nowMs: site.cluster.nowMs })),
-        /deploy the change of shop_web on its own first/,
+        /only the new reservation or ports of shop_web/,
       )
+      if (kind === 'a box')
+        t.match(site.fleet.Nodes[0], { State: 'waiting', Message: /previous files/ })
       const { resources } = after['web'].task
       site.settle({
         ...before,
