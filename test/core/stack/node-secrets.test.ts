@@ -286,3 +286,29 @@ t.test('the advice after a label change says that a new secret replaces the task
   const fleet = opened({ web: { ...web, container: { ...web.container, labels } } })
   t.match(fleet.label('c', { site: 'a' }), [/Skep replaces its tasks there/])
 })
+
+t.test('only a task that can start is said to be trying its secret', async (t) => {
+  const stateAfter = (change: (fleet: Sites) => unknown) => {
+    const fleet = opened()
+    change(fleet)
+    return fleet.run(20).fleet.Nodes[0].Secret
+  }
+  const { web } = app(2)
+  const large = { ...web.task, resources: { reservations: { memoryBytes: 2 ** 40 } } }
+  const waiting = {
+    db: onEachNode(everywhere('well:100000_1')),
+    web: withLabels(web, { 'skep.depends-on': 'shop_db:healthy' }),
+  }
+  t.equal(
+    stateAfter((fleet) => fleet.deploy(app(), fleet.values({ ...first, a: 'slow' }))),
+    'trying',
+  )
+  t.equal(
+    stateAfter((fleet) => fleet.deploy({ web: { ...web, task: large } }, fleet.values(first))),
+    undefined,
+  )
+  t.equal(
+    stateAfter((fleet) => fleet.deploy(waiting, fleet.values(first))),
+    undefined,
+  )
+})

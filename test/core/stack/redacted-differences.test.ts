@@ -83,3 +83,11 @@ t.test('durations, sizes and CPUs are shown in their units, without rounding', a
   ])
   t.equal(serviceDifferences(before, withLimits(2 ** 30 + 1, 5e8 + 1, 5e9 + 1)).length, 3)
 })
+
+t.test('the record of host paths is shown only if nothing else differs', async (t) => {
+  const recorded = { ...plain, labels: { 'io.skep.host-paths': '{}' } }
+  t.match(serviceDifferences(recorded, plain), [/host-paths/])
+  t.same(serviceDifferences(recorded, { ...plain, labels: { own: '1' } }), [
+    'Labels.own: none -> "1"',
+  ])
+})
