@@ -46,7 +46,8 @@ import { isDirty } from './task-change.ts'
 import { isHalted, isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed, isEarlierFailure } from './version/failure.ts'
 import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
-import { slotStateOf } from './version/slot-state.ts'
+import { roomCheckMs } from './version/obstacle.ts'
+import { slotStateOf, statesOfSlots } from './version/slot-state.ts'
 
 /** Describes what a task is waiting for. */
 export interface Wait {
@@ -222,16 +223,15 @@ function dependencyStateOf(
     return { isComing: false, isFailing: true, reason: 'which has fallen back to an older version' }
   const service = serviceOn(pass.draft, stored, node?.id)
   const tasks = tasksOfCurrentRun(pass, service, node)
+  // A restored version has run with the present task, and must not stay down for a successor that cannot start.
+  const stuck = new Set(isOrder && isRelease ? stuckSlots(pass, stored, tasks) : [])
+  const isLeaving = (task: Task): boolean =>
+    isRelease && isBeingReplaced(service, task, node) && !stuck.has(slotKey(task))
   // A client that connects while the old task of a slot is still running would lose its connection.
-  const changing = new Set(
-    tasks
-      .filter((task) => isRelease && isUp(task) && isBeingReplaced(service, task, node))
-      .map(slotKey),
-  )
+  const changing = new Set(tasks.filter((task) => isUp(task) && isLeaving(task)).map(slotKey))
   const reached = tasks.filter(
     (task) =>
-      hasReached(service, task, condition) &&
-      !(isRelease && (isBeingReplaced(service, task, node) || changing.has(slotKey(task)))),
+      hasReached(service, task, condition) && !isLeaving(task) && !changing.has(slotKey(task)),
   )
   if (condition === 'completed' ? isComplete(pass, service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
@@ -249,6 +249,22 @@ function dependencyStateOf(
     isDue ? [] : tasks,
     Math.max(service.updatedAtMs, node.updatedAtMs),
   )
+}
+
+/** Returns the keys of the slots whose new task has an obstacle for which nothing waits any more. */
+function stuckSlots(
+  pass: ControlPass,
+  service: Service,
+  tasks: readonly Task[],
+): readonly string[] {
+  const { draft } = pass
+  const changing = slotsOf(tasks).filter(({ active }) => active.length > 1)
+  return statesOfSlots(draft, service, changing, draft.nowMs).flatMap((state) => {
+    if (state.type !== 'blocked') return []
+    if (state.excusedAtMs <= draft.nowMs) return state.slot.key
+    pass.wake(Math.min(state.excusedAtMs, draft.nowMs + roomCheckMs))
+    return []
+  })
 }
 
 /**

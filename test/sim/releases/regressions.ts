@@ -1807,4 +1807,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['db'], isGuarded: true },
     ],
   },
+  'a restored client does not wait for a dependency whose update has no room': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: { db: 'started' }, memoryGiB: 2, isSelfReturning: true },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'crash' },
+      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'calm' },
+      { do: 'revert' },
+    ],
+  },
 }
