@@ -5,7 +5,6 @@ import { defined } from '../base/defined.ts'
 import type { NetworkId } from '../base/id.ts'
 import { indexBy } from '../base/maps.ts'
 import { formatDuration, hourMs, nsPerMs } from '../base/time.ts'
-import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
 import {
   compareInSlot,
@@ -31,7 +30,6 @@ import {
   wasStable,
 } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
-import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
@@ -47,7 +45,7 @@ import {
 } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnfinished } from './update-settings.ts'
-import { hasCrashed, isEarlierFailure } from './version/failure.ts'
+import { deployedAtMs, hasCrashed, isEarlierFailure } from './version/failure.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
 import { withheldVersion } from './version/node-version.ts'
 import { hasPassedTrial, isWitnessed } from './version/trial.ts'
@@ -198,16 +196,9 @@ function replaceTask(
     isKept,
   }: { readonly slot: TaskSlot; readonly task: Task; readonly isKept: boolean },
 ): boolean {
-  const decision = decideRestart(task, pass.draft.nowMs)
+  const decision = decideRestart(task, pass.draft.nowMs, backoffLimitMs(pass.draft, task))
   if (!decision.isAllowed) return false
-  // A deployment has ended the backoffs while this attempt was under way, and awaits the next one.
-  const isAwaited =
-    decision.restarts.failures >= failuresMin &&
-    hasCrashed(task) &&
-    isEarlierFailure(pass.draft, { type: 'looping', task })
-  const delayMs = isAwaited
-    ? fixedDelayMs(task)
-    : Math.min(decision.delayMs, delayLimitMs(pass.draft, task))
+  const { delayMs } = decision
   const history = withFailedNode(decision.restarts, task, { isStable: wasStable(task) })
   const displacedFrom = task.status.state === 'orphaned' && task.slot > 0 ? task.nodeId : undefined
   const isSameVersion = isKept || !isDirty(service, task)
@@ -249,14 +240,14 @@ function replaceTask(
   return true
 }
 
-/**
- * A slot that has failed for an hour slows down. A deployment of its stack begins another hour, because it may
- * repair a dependency, and the slot must then recover within the deployment's timeout.
- */
-function delayLimitMs(draft: Draft, task: Task): number {
-  const rollout = historyOf(draft, task.serviceLabels[namespaceLabel] ?? '')?.rollout
-  const isRecent = draft.nowMs < (rollout?.startedAtMs ?? rollout?.sinceMs ?? -Infinity) + hourMs
-  return isRecent && hasCrashed(task) ? Math.max(delayMsMax, fixedDelayMs(task)) : Infinity
+/** A deployment may have repaired the service or its dependency, and needs new attempts within its timeout. */
+function backoffLimitMs(draft: Draft, task: Task): number {
+  if (!hasCrashed(task)) return Infinity
+  // The deployment has ended the backoffs while this attempt was under way.
+  const isLooping = decideRestart(task, draft.nowMs).restarts.failures >= failuresMin
+  if (isLooping && isEarlierFailure(draft, { type: 'looping', task })) return 0
+  // Otherwise, a slot slows down further once it has failed for an hour.
+  return draft.nowMs < deployedAtMs(draft, task) + hourMs ? delayMsMax : Infinity
 }
 
 /** Explains why the replacement is delayed. */

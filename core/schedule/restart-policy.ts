@@ -52,8 +52,10 @@ export interface RestartDecision {
  * these failures too, unless it is certain that the program never started. It does not apply to a
  * task that was stopped only so that it can join the new network of another service, or so that
  * its volumes can be copied or restored. The task of a one-off job is never replaced.
+ *
+ * `backoffMsMax` limits the backoff, but not the user's own delay.
  */
-export function decideRestart(task: Task, nowMs: number): RestartDecision {
+export function decideRestart(task: Task, nowMs: number, backoffMsMax = Infinity): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before: RestartHistory = task.restarts ?? { count: 0, failures: 0 }
   const failures = wasStable(task) ? 0 : before.failures
@@ -82,7 +84,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
     (task.status.state !== 'complete' ||
       (policy.condition === 'any' && task.jobIteration === undefined))
   const isSuccess = isResting(task)
-  const delayMs = Math.max(fixedDelayMs(task), isSuccess ? 0 : delayOf(policy.delayNs, failures))
+  const backoffMs = isSuccess ? 0 : Math.min(backoffMsMax, delayOf(policy.delayNs, failures))
+  const delayMs = Math.max(fixedDelayMs(task), backoffMs)
   const isWithinAttempts = policy.maxAttempts === 0 || used < policy.maxAttempts
   return {
     // The program of a rejected task has not had its one run, for example because a pull failed.

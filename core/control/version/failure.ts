@@ -4,6 +4,7 @@ import { minuteMs } from '../../base/time.ts'
 import { knownDependencies } from '../../object/dependency.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
+import type { Rollout } from '../../object/stack-revision.ts'
 import { hasUnknownEnd, isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
 import {
@@ -73,13 +74,22 @@ export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
   if ((type === 'looping' && !isAllowed) || fixedDelayMs(task) >= delayMsMax) return false
   const service = view.get('service', task.serviceId)
   if (service && fallbackOn(view, service, task.nodeId)) return false
-  const rollout = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')?.rollout
-  if (rollout === undefined) return false
-  const { sinceIndex, sinceMs, startedAtMs = sinceMs } = rollout
+  const [sinceIndex, startedAtMs] = [rolloutOf(view, task)?.sinceIndex, deployedAtMs(view, task)]
+  if (sinceIndex === undefined) return false
   const { state, runningSinceMs = Infinity } = task.status
   // Without a task history, the creation of the successor dates the failure.
   if (!isEnded(state)) return task.createdAtMs < startedAtMs
   return task.version < sinceIndex || runningSinceMs < startedAtMs
+}
+
+/** Returns the start of the latest deployment or rollback of the task's stack, or -Infinity if there is none. */
+export function deployedAtMs(view: View, task: Task): number {
+  const { sinceMs = -Infinity, startedAtMs = sinceMs } = rolloutOf(view, task) ?? {}
+  return startedAtMs
+}
+
+function rolloutOf(view: View, { serviceLabels }: Task): Rollout | undefined {
+  return historyOf(view, serviceLabels[namespaceLabel] ?? '')?.rollout
 }
 
 /** Reports whether the task has ended through its own program or image. A server fails by exiting at all. */

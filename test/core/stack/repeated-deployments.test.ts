@@ -146,3 +146,18 @@ for (const isRepaired of [true, false])
       t.equal(site.run(60).history.current, isRepaired ? 2 : 1)
     },
   )
+
+t.test(
+  'the short backoff after a deployment does not use up the attempts of a window',
+  async (t) => {
+    const restart = { condition: 'any', maxAttempts: 10, windowNs: 60e9 }
+    const { site } = failing((image) => ({ image }), restart, 'crash:20000')
+    const redeploy = () => site.deploy({ web: { image: 'good:0_2', task: { restart } } })
+    site.cluster.advance(3_500_000)
+    redeploy()
+    site.cluster.advance(3_000_000)
+    site.faults.clear()
+    site.takeStarts()
+    t.not(site.run(120).takeStarts().length, 0)
+  },
+)
