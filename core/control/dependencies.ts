@@ -89,14 +89,25 @@ const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
  */
 export function findWait(
   pass: ControlPass,
-  { spec, updateStatus }: Service,
+  service: Service,
   isAgain: boolean,
   nodeId: NodeId | undefined,
 ): Wait | undefined {
+  const waits = findWaits(pass, service, isAgain, nodeId)
+  return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+/** Returns one wait for each dependency that is not satisfied. */
+export function findWaits(
+  pass: ControlPass,
+  { spec, updateStatus }: Service,
+  isAgain: boolean,
+  nodeId: NodeId | undefined,
+): readonly Wait[] {
   const dependencies = isAgain
     ? allDependencies(pass.draft, spec.labels)
     : knownDependencies(spec.labels)
-  const waits = dependencies.flatMap((dependency) => {
+  return dependencies.flatMap((dependency) => {
     const { condition, isOptional } = dependency
     const node = sharedNode(pass.draft, spec, dependency, nodeId)
     // This version of the service has run before, so the job that it depends on has already done
@@ -137,7 +148,6 @@ export function findWait(
       },
     ]
   })
-  return waits.find(({ isFailing }) => isFailing) ?? waits[0]
 }
 
 /** Reports whether the dependency has a version with which a client could start ahead of its update. */

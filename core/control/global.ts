@@ -13,6 +13,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { withConstraints } from '../spec/stopped.ts'
+import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { nodesIn, tasksIn } from './controller.ts'
 import { restoredImageIds } from './images/image-ids.ts'
@@ -167,13 +168,17 @@ function findInterrupted(
         task.status.state === 'shutdown' &&
         task.createdAtMs >= node.updatedAtMs,
     )
-  const again = { ...last, desiredState: 'ready' } as const
-  const mayStart =
-    !isRefusedBefore &&
+  return !isRefusedBefore && mayResume(draft, service, last, node) ? last : undefined
+}
+
+/** Reports whether the version of an ended task still fits on the node, and is allowed to start again. */
+export function mayResume(draft: Draft, service: Service, task: Task, node: Node): boolean {
+  const again = { ...task, desiredState: 'ready' } as const
+  return (
     isEligible(draft, forTask(usageOf(draft, node), again), again) &&
-    lostPartOf(draft, service, last) === undefined &&
-    decideRestart(last, draft.nowMs).isAllowed
-  return mayStart ? last : undefined
+    lostPartOf(draft, service, task) === undefined &&
+    decideRestart(task, draft.nowMs).isAllowed
+  )
 }
 
 /** Reports whether the slot's last task has exited and its restart policy forbids a replacement. */

@@ -113,6 +113,6 @@ function indispensable(
 }
 
 /** Reports whether the service depends on the named one, directly or through others. */
-function waitsFor(view: View, { spec }: Service, name: string): boolean {
+export function waitsFor(view: View, { spec }: Service, name: string): boolean {
   return findCycle(view, name, knownDependencies(spec.labels)) !== undefined
 }

@@ -8,22 +8,56 @@
 // The successors of all such clients must be prepared, so that none stops for a version that cannot follow. A client
 // whose dependency works is never stopped, because its old version may not fit again if the release fails.
 
+import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
 import { isStarted, isWaitingVersion, mayRun, type Task } from '../object/task.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
-import { findWait } from './dependencies.ts'
-import { type Need, roomNeededFrom } from './room-order.ts'
-import { isActive, putShutdown, slotsOf, type TaskSlot, unendedOf } from './slots.ts'
+import { findWait, findWaits } from './dependencies.ts'
+import { mayResume } from './global.ts'
+import { putTask } from './new-tasks.ts'
+import { type Need, roomNeededFrom, waitsFor } from './room-order.ts'
+import {
+  hasEverStarted,
+  isActive,
+  putShutdown,
+  slotsOf,
+  type TaskSlot,
+  unendedOf,
+} from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { failureOf } from './version/failure.ts'
+import { deployedAtMs, failureOf } from './version/failure.ts'
 import { serviceOn } from './version/node-version.ts'
-import { isShrinking, roomCheckMs, slotOf } from './version/obstacle.ts'
+import { isRefused, isShrinking, roomCheckMs, slotOf } from './version/obstacle.ts'
 
 export function yieldRoom(pass: ControlPass, service: Service): void {
-  for (const need of needsOf(pass, service)) {
-    if (!need.holders.every(({ slot }) => canStop(slot))) continue
-    if (!isRepair(pass, need.task) || !leadsTo(pass, service, need)) continue
-    for (const old of need.slot.active.slice(0, -1)) putShutdown(pass, { ...old, hasYielded: true })
+  resumeReplicas(pass, service)
+  const needs = needsOf(pass, service).filter(({ task }) => isRepair(pass, task))
+  const repaired = new Set(needs.map(({ task }) => task.serviceName))
+  for (const { slot, holders, nodeId } of needs) {
+    const canFollow = (holder: Need['holders'][number]): boolean =>
+      canStop(holder.slot) && waitsOnlyFor(pass, holder.service, repaired, nodeId)
+    if (!holders.every(canFollow)) continue
+    for (const old of slot.active.slice(0, -1)) putShutdown(pass, { ...old, hasYielded: true })
+  }
+}
+
+/** Restarts the old version of a replica if the repair has not used its room. global.ts does that for a node. */
+function resumeReplicas(pass: ControlPass, service: Service): void {
+  const { draft } = pass
+  if (service.spec.mode.type !== 'replicated') return
+  // The scheduler has yet to see a task of this pass, and a repair may wait for a second client.
+  const wantsRoom = (task: Task): boolean =>
+    waitsFor(draft, service, task.serviceName) &&
+    (task.version === draft.index || (isRefused(task) && isRepair(pass, task)))
+  for (const { tasks, active } of slotsOf(tasksIn(pass, service))) {
+    const old = tasks.findLast(({ hasYielded }) => hasYielded)
+    if (old === undefined || !isDirty(service, old) || !active.every(isWaitingVersion)) continue
+    const later = tasks.slice(tasks.indexOf(old) + 1)
+    if (later.some((each) => each.specVersion === old.specVersion || hasEverStarted(each))) continue
+    pass.wake(draft.nowMs + roomCheckMs)
+    const node = draft.get('node', old.nodeId ?? '')
+    if (node && !draft.pendingTasks().some(wantsRoom) && mayResume(draft, service, old, node))
+      putTask(pass, service, { slot: old, desiredState: 'ready', from: old })
   }
 }
 
@@ -55,26 +89,35 @@ function needsOf(pass: ControlPass, service: Service): readonly Need[] {
   )
 }
 
-/** Reports whether the task is to replace a server that is failing or has stopped. */
+/** Reports whether the task is the first attempt to replace a server that is failing or has stopped. */
 function isRepair({ draft }: ControlPass, task: Task): boolean {
-  const older = (slotOf(draft, task)?.tasks ?? []).filter(
-    (each) => each.specVersion < task.specVersion,
-  )
-  return (
-    task.jobIteration === undefined &&
-    slotsOf(older).some((slot) => slot.active.length === 0 || failureOf(slot, draft.nowMs))
-  )
+  const tasks = slotOf(draft, task)?.tasks ?? []
+  const [older] = slotsOf(tasks.filter((each) => each.specVersion < task.specVersion))
+  if (task.jobIteration !== undefined || older === undefined) return false
+  // Each further attempt would stop the client again.
+  const hasFailed = ({ specVersion, createdAtMs, status: { state } }: Task): boolean =>
+    specVersion === task.specVersion &&
+    createdAtMs >= deployedAtMs(draft, task) &&
+    (state === 'failed' || state === 'rejected')
+  const hasStopped = older.active.length === 0 && older.tasks.at(-1)?.status.state !== 'complete'
+  return (hasStopped || failureOf(older, draft.nowMs) !== undefined) && !tasks.some(hasFailed)
 }
 
-/** Reports whether the service is waiting for the task's service at this moment, directly or through others. */
-function leadsTo(pass: ControlPass, service: Service, { task, nodeId }: Need): boolean {
+/** Reports whether the service is waiting, and each of its waits leads to one of the named services. */
+function waitsOnlyFor(
+  pass: ControlPass,
+  service: Service,
+  names: ReadonlySet<string>,
+  nodeId: NodeId,
+): boolean {
   const { draft } = pass
-  // `findWait` ignores the dependencies that close a cycle, so the loop ends.
-  let wait = findWait(pass, service, false, nodeId)
-  while (wait !== undefined && !wait.isFailing) {
-    if (wait.service === task.serviceName) return true
-    const next = draft.named('service', wait.service)
-    wait = next && findWait(pass, serviceOn(draft, next, nodeId), false, nodeId)
+  // The loop also visits the names that it adds.
+  const waiting = new Set([service.spec.name])
+  for (const name of waiting) {
+    const stored = draft.named('service', name)
+    const waits = stored ? findWaits(pass, serviceOn(draft, stored, nodeId), false, nodeId) : []
+    if (waits.length === 0 || waits.some(({ isFailing }) => isFailing)) return false
+    for (const wait of waits) if (!names.has(wait.service)) waiting.add(wait.service)
   }
-  return false
+  return true
 }

@@ -146,6 +146,50 @@ for (const [kind, adapt] of [
     t.equal(site.run(200).versions(), '2')
   })
 
+  const going = (entry: Entry): Entry => withUpdate(entry, { failureAction: 'continue' })
+  const single = (entry: Entry): Entry =>
+    going({ ...entry, rest: { ...entry.rest, mode: { type: 'replicated', replicas: 1 } } })
+  for (const [client, modeOf] of kind === 'a site'
+    ? Object.entries({ global: going, replicated: single })
+    : []) {
+    t.test(`a ${client} client stops only for the first attempt of a repair`, async (t) => {
+      const files = ({ db, web }: Services) => ({ db: going(db), web: modeOf(web) })
+      const site = withFailingDatabase(files(oldPair), 'sick', 'a').fail('a db 2', 'broken')
+      site.deploy(files(newPair))
+      t.same(
+        site
+          .run(300)
+          .takeStarts()
+          .filter((each) => /web/.test(each)),
+        ['a web 1'],
+      )
+      t.equal(site.versions(), '1')
+      site.faults.delete('a db 2')
+      site.deploy(files(newPair))
+      t.equal(site.run(400).versions(), '2', 'a repeated deployment is another attempt')
+    })
+
+    t.test(`a ${client} client does not stop for a program that has succeeded`, async (t) => {
+      const files = (version: number, sizeGiB: number): Services => {
+        const { image, task } = job(version, sizeGiB)
+        const web = modeOf(part(version, 8 - sizeGiB, 'shop_db:completed'))
+        return { db: { ...everywhere(image), task }, web }
+      }
+      const site = new Shops('a').settle(files(1, 0))
+      site.takeStarts()
+      site.deploy(files(2, 1))
+      t.same([site.run(120).takeStarts(), site.versions()], [[], '1'])
+    })
+  }
+
+  t.test(`on ${kind}, a client does not stop while it waits for something else too`, async (t) => {
+    const site = withFailingDatabase(oldPair, 'sick', 'a')
+    const web = part(2, 4, 'shop_db:healthy,shop_queue:healthy')
+    site.deploy({ ...newPair, web, queue: part(2, 16) })
+    t.notMatch(site.run(120).starts.join(), /web/)
+    t.equal(site.versions(), '1')
+  })
+
   const stuck: Record<string, readonly [before: Services, after: Services]> = {
     'is new': [{ web: part(1, 5) }, newPair],
     'restarts its client': [
@@ -167,7 +211,7 @@ for (const [kind, adapt] of [
         /only the new reservation or ports of shop_web/,
       )
       if (kind === 'a box')
-        t.match(site.fleet.Nodes[0], { State: 'waiting', Message: /previous files/ })
+        t.match(site.fleet.Nodes[0], { State: /^waiting$/, Message: /previous files/ })
       const { resources } = after['web'].task
       site.settle({
         ...before,
