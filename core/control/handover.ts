@@ -69,6 +69,8 @@ import { needsHealth, servingOf, trialMsOf, trialStartMs } from './version/trial
 const otherTasksWaitMsMax = 15_000
 /** Another service's task may have the address, and its end starts no pass for this service. */
 const lanRecheckMs = 2_000
+/** A report that only confirms a task's status starts no pass. */
+const hearingRecheckMs = 1_000
 
 /** One slot (a replica of a service), with its newest active task. */
 interface Handover {
@@ -105,7 +107,8 @@ export function handOver(pass: ControlPass, service: Service): void {
       isFree &&
       before?.desiredState === 'ready' &&
       isPlaced(before) &&
-      !isRunningOrReady(newest)
+      !isRunningOrReady(newest) &&
+      !mayHaveStarted(pass, newest)
     ) {
       startWhenAllowed(pass, { service, slot, task: before, summary })
     }
@@ -126,6 +129,13 @@ export function handOverOn(pass: ControlPass, { serviceId, nodeId }: Task): void
     task?.status.state === 'ready' && task.hold === undefined && others.length === 0
   if (isPrepared && !isDirty(service, task) && mayStayOnNode(own, service, task))
     handOver(own, service)
+}
+
+/** A node without a manager starts the waiting task of a global service itself (core/machine/task-handover.ts). */
+function mayHaveStarted(pass: ControlPass, task: Task): boolean {
+  if (task.slot > 0 || !isPlaced(task) || isWaitingVersion(task) || pass.isHeard(task)) return false
+  pass.wake(pass.draft.nowMs + hearingRecheckMs)
+  return true
 }
 
 /** Reports whether the slot has no task to start and none to stop, which is true for most slots. */
