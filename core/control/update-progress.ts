@@ -57,7 +57,9 @@ export function progressOf(
     const isRefusal = state.type === 'blocked' && state.obstacle.type === 'unfit'
     if (!isRefusal || !isServing(state) || !(state.slot.number > 0 || isUnfit))
       return failedTaskOf(service, state)
-    return isDue(pass, state.task.createdAtMs + placeMsMax) ? state.task : undefined
+    // A node may still have the pending task of an earlier update to this version.
+    const sinceMs = Math.max(state.task.createdAtMs, service.updateStatus?.startedAtMs ?? 0)
+    return isDue(pass, sinceMs + placeMsMax) ? state.task : undefined
   }
   const verdict = judgeVersion(draft, service, states, { nowMs: draft.nowMs, failedIn })
   const slots = states.map((state) => {

@@ -1823,4 +1823,40 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'revert' },
     ],
   },
+  'an old version does not start beside one that its node has started without a manager': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: {}, healthyAfterS: 1, memoryGiB: 2 },
+      { key: 'cache', kind: 'server', needs: {}, isStartFirst: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['cache'], thenS: 200 },
+      { do: 'agents', thenS: 4 },
+      { do: 'calm' },
+      { do: 'release', keys: ['db'], flaw: 'crash', thenS: 200 },
+      { do: 'release', keys: ['web', 'db'], isShifting: true, thenS: 4 },
+      { do: 'blackout', forS: 3 },
+    ],
+  },
+  'the pending task of an earlier update does not pause a rollback immediately': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 1, isSelfReturning: true },
+      { key: 'web', kind: 'server', needs: {}, memoryGiB: 2, isStartFirst: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full', z: 'full' },
+    steps: [
+      { do: 'release', keys: ['web', 'db'], isShifting: true },
+      { do: 'calm' },
+      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'join' },
+      { do: 'release', keys: ['db'], flaw: 'late', isGuarded: true },
+    ],
+  },
 }
