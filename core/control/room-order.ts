@@ -24,6 +24,8 @@ import {
 } from './version/obstacle.ts'
 import { obstaclesAt } from './version/slot-state.ts'
 
+type Room = Extract<Obstacle, { readonly type: 'room' }>
+
 const holderOnce = oncePerPass<string | undefined>()
 
 /** A refused task needs the room that a slot of another service has on the node. */
@@ -72,15 +74,26 @@ export function roomHolderOf(
   )
 }
 
-/** Returns one slot of the client for each task of its dependencies that needs the client's room. */
-export function roomNeededFrom({ draft }: ControlPass, client: Service): readonly Need[] {
+/** Returns the refused tasks of other services that wait for room which this service has. */
+export function waitingForRoomOf(
+  { draft }: ControlPass,
+  { id }: Service,
+): readonly { readonly task: Task; readonly room: Room }[] {
   const obstacleOf = obstaclesAt(draft, draft.nowMs)
-  const isOwn = ({ service }: AwaitedSlot): boolean => service.id === client.id
   return draft.pendingTasks().flatMap((task) => {
-    const isCandidate = isRefused(task) && waitsFor(draft, client, task.serviceName)
-    const own = isCandidate ? slotOf(draft, task) : undefined
+    const own = isRefused(task) && task.serviceId !== id ? slotOf(draft, task) : undefined
     const room = own && obstacleOf(task, own)
-    if (room?.type !== 'room' || !room.awaited.some(isOwn)) return []
+    const isAwaited = room?.type === 'room' && room.awaited.some(({ service }) => service.id === id)
+    return isAwaited ? { task, room } : []
+  })
+}
+
+/** Returns one slot of the client for each task of its dependencies that needs the client's room. */
+export function roomNeededFrom(pass: ControlPass, client: Service): readonly Need[] {
+  const { draft } = pass
+  const isOwn = ({ service }: AwaitedSlot): boolean => service.id === client.id
+  return waitingForRoomOf(pass, client).flatMap(({ task, room }) => {
+    if (!waitsFor(draft, client, task.serviceName)) return []
     // The room of one replica may be enough.
     const holders = indispensable(draft, task, room).filter(
       ({ service }, at, all) => all.findIndex((each) => each.service === service) === at,
@@ -94,11 +107,7 @@ export function roomNeededFrom({ draft }: ControlPass, client: Service): readonl
  * Returns the awaited slots of as few services as possible that wait for a pending one, and whose room the
  * task needs. It prefers the clients of the task's own service. All clients get the same answer.
  */
-function indispensable(
-  view: View,
-  task: Task,
-  { awaited, node }: Extract<Obstacle, { readonly type: 'room' }>,
-): readonly AwaitedSlot[] {
+function indispensable(view: View, task: Task, { awaited, node }: Room): readonly AwaitedSlot[] {
   const pending = view.waitingServices('pending').flatMap((id) => view.get('service', id) ?? [])
   const names = [task.serviceName, ...pending.map(({ spec }) => spec.name)]
   const rankOf = (each: Service): number => Number(waitsFor(view, each, task.serviceName))

@@ -170,6 +170,8 @@ function deferSurplus(
     slot.number === 0 &&
     !wasFailing &&
     slot.key !== inTheWay &&
+    // The other update may be giving its turn to the slot for whose room this task waits.
+    (inTheWay === undefined || !isRefused(task)) &&
     slot.active.some(isUp) &&
     !isStarted(task) &&
     task.status.state !== 'preparing'

@@ -15,7 +15,7 @@ import { type ControlPass, tasksIn } from './controller.ts'
 import { findWait, findWaits } from './dependencies.ts'
 import { mayResume } from './global.ts'
 import { putTask } from './new-tasks.ts'
-import { type Need, roomNeededFrom, waitsFor } from './room-order.ts'
+import { type Need, roomNeededFrom, waitingForRoomOf, waitsFor } from './room-order.ts'
 import {
   hasEverStarted,
   isActive,
@@ -68,9 +68,15 @@ function canStop({ active }: TaskSlot): boolean {
   return successor?.status.state === 'ready' && isWaitingVersion(successor) && !isLaunching
 }
 
-/** Returns the key of a slot that must have its turn next, because the slots that have a place wait for its room. */
+/** Returns the key of a slot that must have its turn next, because the slots that have a place wait for a service that needs its room. */
 export function slotInTheWay(pass: ControlPass, service: Service): string | undefined {
-  const slots = needsOf(pass, service).map(({ slot }) => slot)
+  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
+  // Two updates that take the nodes in different orders may each wait for the room of the other.
+  const mayBeCrossed = tasks.some(isRefused) && tasks.some((task) => isShrinking(task, service))
+  const crossed = (mayBeCrossed ? waitingForRoomOf(pass, service) : [])
+    .flatMap(({ room }) => room.awaited)
+    .filter(({ slot }) => slot.active.some((task) => tasks.includes(task)))
+  const slots = [...needsOf(pass, service), ...crossed].map(({ slot }) => slot)
   return (slots.find(({ active }) => active.some((task) => !isDirty(service, task))) ?? slots[0])
     ?.key
 }

@@ -1859,4 +1859,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['db'], flaw: 'late', isGuarded: true },
     ],
   },
+  'two updates do not wait for the room of each other on different nodes': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: {} },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'slow' },
+    steps: [
+      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'release', keys: ['db', 'web'], isShifting: true },
+      { do: 'release', keys: ['db'], flaw: 'crash', thenS: 200 },
+      { do: 'release', keys: ['web', 'db'], isShifting: true },
+    ],
+  },
 }
