@@ -357,7 +357,19 @@ export class Oracle {
         run.atMs > nowMs - 70_000 &&
         isServer(run.version) &&
         !isFlawed(run.version) &&
-        !this.#isFaulty(run),
+        !this.#isFaulty(run) &&
+        !this.#mayLackDatabase(run),
+    )
+  }
+
+  /** By rule 1, an old database may have lost its room during a drain. Its new image never arrives on a hung node. */
+  #mayLackDatabase({ node, version }: Run): boolean {
+    const { odd, steps } = this.#world.plan
+    return (
+      version.part.isFragile === true &&
+      odd[node] === 'hung' &&
+      steps.some((step) => 'isShifting' in step) &&
+      steps.some((step) => step.do === 'drain' && step.node === node)
     )
   }
 
