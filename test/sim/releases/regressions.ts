@@ -1875,4 +1875,19 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web', 'db'], isShifting: true },
     ],
   },
+  'a replacement that keeps its migration also keeps its other services': {
+    isFleet: true,
+    isMetered: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['migrate'] },
+      { do: 'replace', node: 'd', thenS: 1 },
+      { do: 'release', keys: ['migrate', 'web'], flaw: 'hang' },
+    ],
+  },
 }
