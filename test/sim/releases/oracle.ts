@@ -50,7 +50,7 @@ export class Oracle {
   #hasTarget = true
   /** False until that revision has a successor, because a rollback by hand leaves the current revision. */
   #hasEarlierTarget = true
-  /** What ran at the time of the restore, until the next deployment. */
+  /** What ran at the time of the restore, until its box starts another version. */
   #frozenRuns: readonly Run[] = []
   #hasSeenFlaw = false
   readonly #outages = new Map<string, { readonly fromMs: number; readonly toMs: number }>()
@@ -95,8 +95,7 @@ export class Oracle {
     if (/release|repeat|revert|rollback|restore/.test(step.do))
       this.#isRestored = step.do === 'restore'
     if (/release|repeat|revert|rollback|promote/.test(step.do)) this.#isUrgent = 'isUrgent' in step
-    if (/release|restore/.test(step.do))
-      this.#frozenRuns = this.#isRestored ? [...this.#world.live] : []
+    if (step.do === 'restore') this.#frozenRuns = [...this.#world.live]
     if (step.do === 'restore')
       [this.#hasRestored, this.#hasTarget, this.#redeployed, this.#asked] = [
         true,
@@ -275,6 +274,9 @@ export class Oracle {
     if (last === undefined || last === version) return
     // After a power cut, a box restarts both tasks of a start-first update.
     if (this.#frozenRuns.some((each) => each.node === node && each.version === version)) return
+    this.#frozenRuns = this.#frozenRuns.filter(
+      (each) => each.node !== node || each.version.part !== version.part,
+    )
     const text = `${node} changes from ${last.image} to ${version.image}`
     const sinceMs = this.#changedAtMs.get(node) ?? -Infinity
     // A box may finish the release that it has begun, and a scheduled job starts at its own time.
