@@ -1890,4 +1890,21 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['migrate', 'web'], flaw: 'hang' },
     ],
   },
+  'a pending task on a lost node does not fail a release for its dependency': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' } },
+      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full' },
+    steps: [
+      { do: 'release', keys: ['db'] },
+      { do: 'calm' },
+      { do: 'release', keys: ['cache', 'web'], isShifting: true, isGuarded: true },
+      { do: 'cut', node: 'a', forS: 90 },
+    ],
+  },
 }
