@@ -19,6 +19,8 @@ import { downloadMsMax } from './version/slot-state.ts'
 const remainingMsMax = 10 * minuteMs
 /** If this many nodes are slow, the cause is probably the source or the site's link. */
 const slowNodesMax = 2
+/** A node that joins, returns or gains room starts no pass for a service without a pending task. */
+const otherNodeCheckMs = 30_000
 
 export function leaveSlowNodes(pass: ControlPass, service: Service): void {
   const { draft } = pass
@@ -42,7 +44,10 @@ export function leaveSlowNodes(pass: ControlPass, service: Service): void {
     })
     const isBeside = (task.hold?.next ?? task.desiredState) !== 'ready'
     const desiredState = stateOnOtherNode(draft, { ...task, restarts }, isBeside)
-    if (desiredState === undefined) continue
+    if (desiredState === undefined) {
+      pass.wake(draft.nowMs + otherNodeCheckMs)
+      continue
+    }
     draft.put<Task>({ ...task, desiredState: 'remove' })
     putTask(pass, service, {
       slot: { slot },

@@ -1907,4 +1907,17 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'cut', node: 'a', forS: 90 },
     ],
   },
+  'a replica leaves a stalled download when another node returns': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      { key: 'web', kind: 'server', needs: {}, replicas: 3, hasHostPort: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { z: 'hung' },
+    steps: [
+      { do: 'release', keys: ['web'] },
+      { do: 'drain', node: 'n2', forS: 300 },
+    ],
+  },
 }
