@@ -10,6 +10,24 @@ export const releases: Subject = {
   harmless: [
     {
       file: 'core/control/version/failure.ts',
+      condition: 'service',
+      value: true,
+      reason: 'It narrows the type. The failures of a removed service have no reader.',
+    },
+    {
+      file: 'core/control/version/failure.ts',
+      condition: 'sinceIndex === undefined',
+      value: false,
+      reason: 'It narrows the type. Without a rollout, all comparisons below are false.',
+    },
+    {
+      file: 'core/control/version/obstacle.ts',
+      condition: 'own !== undefined',
+      value: false,
+      reason: 'It saves the states of the awaited slots, because the task has no other node.',
+    },
+    {
+      file: 'core/control/version/failure.ts',
       condition: 'client.nodeId',
       value: true,
       reason: 'It narrows the type. The task of a global service has a node.',

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { slotsOf } from '../../../../core/control/slots.ts'
+import { fitsDespite } from '../../../../core/control/version/obstacle.ts'
 import {
   isDownloading,
   isExcusedSlot,
@@ -857,6 +858,14 @@ t.test('a replica waits for the room of a node whose update is not stuck', async
   t.equal(nodeOf([preparing(next, 999)]), 'b', 'a slow download')
   const slow = [preparing(next, 999), { ...preparing(next, 999), nodeId: 'b' }]
   t.equal(nodeOf(slow), 'a', 'no better node')
+})
+
+t.test('a task fits despite a waiting service only if it does not need its room', async (t) => {
+  const [node, objects] = [box('a'), changing(2, 6)]
+  const view = viewOf([cluster(), node, grown, ...objects])
+  const fitsBeside = (name: string) =>
+    fitsDespite(view, objects[2], node, ({ spec }) => spec.name === name)
+  t.same(['db', 'cache'].map(fitsBeside), [false, true])
 })
 
 t.test('each replica without a node has its own obstacle', async (t) => {
