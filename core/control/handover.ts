@@ -133,7 +133,8 @@ export function handOverOn(pass: ControlPass, { serviceId, nodeId }: Task): void
 
 /** A node without a manager starts the waiting task of a global service itself (core/machine/task-handover.ts). */
 function mayHaveStarted(pass: ControlPass, task: Task): boolean {
-  if (task.slot > 0 || !isPlaced(task) || isWaitingVersion(task) || pass.isHeard(task)) return false
+  if (task.slot > 0 || !isPlaced(task) || isWaitingVersion(task)) return false
+  if (pass.isHeard(task)) return isStarted(task) && !mayRun(task)
   pass.wake(pass.draft.nowMs + hearingRecheckMs)
   return true
 }

@@ -1920,4 +1920,19 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'drain', node: 'n2', forS: 300 },
     ],
   },
+  'an old version does not start while a task that its node has started awaits its health check': {
+    isFleet: false,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 40, memoryGiB: 2, isStartFirst: true },
+      { key: 'web', kind: 'server', needs: {}, memoryGiB: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db'], flaw: 'crash', thenS: 45 },
+      { do: 'release', keys: ['web', 'db'], isShifting: true, thenS: 4 },
+      { do: 'blackout', forS: 20 },
+    ],
+  },
 }
