@@ -176,7 +176,7 @@ export function hasUnprovedTry(service: Service, tasks: readonly Task[]): boolea
     (task) =>
       hasEverStarted(task) &&
       !task.hasPassedTrial &&
-      !hasCompleted(task) &&
+      (task.status.state !== 'complete' || hasCrashed(task)) &&
       !isDirty(service, task),
   )
 }

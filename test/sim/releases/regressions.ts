@@ -1935,4 +1935,26 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'blackout', forS: 20 },
     ],
   },
+  'a successful nightly run does not make a box the first of a repetition': {
+    isFleet: true,
+    parts: [
+      {
+        key: 'web',
+        kind: 'server',
+        needs: {},
+        healthyAfterS: 40,
+        hasHostPort: true,
+        isStartFirst: true,
+      },
+      { key: 'nightly', kind: 'nightly', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web', 'nightly'], flaw: 'brief', thenS: 10 },
+      { do: 'release', keys: ['web'], flaw: 'brief', isGuarded: true },
+      { do: 'calm' },
+      { do: 'repeat' },
+    ],
+  },
 }

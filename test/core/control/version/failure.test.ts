@@ -262,6 +262,8 @@ t.test('a version has been tried where it has started without a proof', async (t
     ['a task that has not started', web, waiting(web), false],
     ['another version', web, ran(oldOf(web), [9, 8]), false],
     ['a completed job', job, ran(job, [9, 8], complete, { desiredState: 'complete' }), false],
+    ['a periodic program that has succeeded', nightly, ran(nightly, [9, 8], complete), false],
+    ['a server that has exited with the status 0', web, ran(web, [9, 8], complete), true],
   ])
     t.equal(hasUnprovedTry(of, [task]), isTried, what)
 })
