@@ -7,6 +7,8 @@
 //
 // The successors of all such clients must be prepared, so that none stops for a version that cannot follow. A client
 // whose dependency works is never stopped, because its old version may not fit again if the release fails.
+//
+// update.ts gives an extra turn to the slot whose room is needed, so that this slot gets a successor.
 
 import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
