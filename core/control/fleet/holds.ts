@@ -72,12 +72,12 @@ export function holdBoxes(draft: Draft, services: readonly Service[], release: R
       const record = keptOn(service, id)
       // A box that keeps any service has not had the failed release. A rollback brings a removed service back
       // immediately, as the removal was immediate.
-      const keepsAny = release.before.some((each) => keptOn(each, id))
+      const keepsAny = (): boolean => release.before.some((each) => keptOn(each, id))
       const isImmediate =
-        release.type === 'repair' ? !keepsAny : release.type === 'rollback' && !before
+        release.type === 'repair' ? !keepsAny() : release.type === 'rollback' && !before
       // A replacement may keep the migration of the old box before anything has run there.
-      const isFresh = !keepsAny && !hasBegun(draft, service.spec, id)
-      if (record === undefined && (isImmediate || isFresh)) continue
+      const isFresh = (): boolean => !hasBegun(draft, service.spec, id) && !keepsAny()
+      if (record === undefined && (isImmediate || isFresh())) continue
       const found = isConverted
         ? {}
         : (record ?? findKept(draft, { service, before, stage: stageOf(id) }, id))
