@@ -23,6 +23,7 @@ export interface Run {
   readonly container: {
     readonly state: 'created' | 'running' | 'ended'
     readonly health?: 'starting' | 'healthy' | 'unhealthy'
+    readonly exitCode?: number
     /** Present if a power cut has ended the program. */
     readonly cause?: string
   }

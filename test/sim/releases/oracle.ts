@@ -462,7 +462,11 @@ export class Oracle {
             each.version !== version &&
             each.atMs < beganMs,
         )
-        const isCrashing = version.part.isFragile && (earlier.at(-3)?.atMs ?? 0) > beganMs - 200_000
+        // After an hour of crashes, the attempts are 15 minutes apart.
+        const isDown =
+          earlier.length > 2 && earlier.slice(-3).every((each) => each.container.exitCode === 1)
+        const isCrashing =
+          version.part.isFragile && (isDown || (earlier.at(-3)?.atMs ?? 0) > beganMs - 200_000)
         return earlier.at(-1)?.version.flaw === undefined && !isCrashing
       }
       const { size } = new Set(own.filter(hadServed).map(({ node }) => node))
