@@ -218,8 +218,8 @@ function hasEnded(pass: ControlPass, service: Service, progress: Progress): bool
   const delayedCount = aside.filter(
     ({ type, task }) => type === 'blocked' && !isRefused(task),
   ).length
-  // The next pass retries the slots in which the old version serves again.
-  if (verdict.failed.length > 0) pass.wake(draft.nowMs)
+  // The next pass retries the slots in which the old version still serves.
+  if (verdict.failed.length + aside.length > 0) pass.wake(draft.nowMs)
   complete(
     pass,
     service,
