@@ -12,8 +12,8 @@ import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
-import { isGlobal } from '../object/service.ts'
-import { isEnded } from '../object/task.ts'
+import { isGlobal, isHostMode } from '../object/service.ts'
+import { isEnded, type Task } from '../object/task.ts'
 import { placesByNode } from '../object/volume/volume.ts'
 import { homeOf } from '../spec/project-home.ts'
 import { writtenData } from '../spec/writers.ts'
@@ -103,7 +103,9 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
     case 'task':
       dirty.add(object.serviceId)
       // The task's resources are free now, and pending tasks may be waiting for them.
-      if (isEnded(object.status.state)) dirty.add(allPending)
+      if (!isEnded(object.status.state)) return
+      dirty.add(allPending)
+      markUnfitBox(view, object, dirty)
       return
     case 'cluster':
       if (!isOnlyAlertChange(view.cluster(), object)) markAll(view, dirty)
@@ -153,6 +155,13 @@ function changedService(view: View, change: Change): string | undefined {
 function mayBlockTasks(service: Service | undefined): boolean {
   if (service === undefined) return false
   return service.endpoint.virtualIps.length > 0 || writtenData(service.spec.task).length > 0
+}
+
+/** A box that lacks room for a release has no pending task, because it is not admitted. */
+function markUnfitBox(view: View, { nodeId, spec, ports }: Task, dirty: Set<ServiceId>): void {
+  if (nodeId === undefined || (!spec.resources?.reservations && !ports.some(isHostMode))) return
+  for (const { id, hold } of view.all('service'))
+    if (hold?.waits?.[nodeId]?.type === 'unfit') dirty.add(id)
 }
 
 function markNodeSecretUsers(view: View, dirty: Set<ServiceId>): void {
