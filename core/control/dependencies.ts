@@ -35,7 +35,7 @@ import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isSameHostAccess, isSameTask } from '../spec/same-task.ts'
 import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
-import { isSlotAbsent } from './absence.ts'
+import { isPresent, isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findCycle } from './dependency-cycle.ts'
 import { expectedUntilMs, longPatienceMs, patienceMs } from './patience.ts'
@@ -139,11 +139,13 @@ export function findWaits(
     // A box that is held on a failing version of the dependency says nothing about the version that it will get.
     const stored = node && pass.draft.named('service', dependency.service)
     const isHeld = stored !== undefined && isDueOn(pass.draft, stored, node?.id)
+    // A pending task outlasts the loss of its node, whose dependencies then seem to have stopped.
+    const isLost = node !== undefined && !isPresent(node)
     return [
       {
         service: dependency.service,
         text,
-        isFailing: dependencyState.isFailing && !isOrder && !isHeld,
+        isFailing: dependencyState.isFailing && !isOrder && !isHeld && !isLost,
         isLocal: node !== undefined,
       },
     ]

@@ -10,7 +10,7 @@
 import { isOnEachNode } from '../object/node-scope.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isWaitingVersion } from '../object/task.ts'
-import { attendanceOf, isSlotAbsent } from './absence.ts'
+import { attendanceOf } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait, type Wait } from './dependencies.ts'
@@ -33,13 +33,7 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
   const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
   const hasOlderTasks = (): boolean =>
     service.job === undefined && tasks.some((task) => isDirty(service, task))
-  // A pending task outlasts the loss of its node, whose dependencies then seem to have stopped.
-  const waiting = tasks.filter(
-    (task) =>
-      isWaitingVersion(task) &&
-      !isDirty(service, task) &&
-      !isSlotAbsent(pass.draft, { tasks: [task] }),
-  )
+  const waiting = tasks.filter((task) => isWaitingVersion(task) && !isDirty(service, task))
   const nodeIds =
     isGlobal(service.spec.mode) && waiting.length > 0
       ? waiting.map(({ nodeId }) => nodeId)
