@@ -25,6 +25,7 @@ import { comingCountOf, hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { putTask } from './new-tasks.ts'
+import { slotInTheWay } from './room-turn.ts'
 import type { TaskSlot } from './slots.ts'
 import {
   hasEverStarted,
@@ -52,7 +53,6 @@ import { fallbackOn } from './version/node-version.ts'
 import { isRefused, roomCheckMs } from './version/obstacle.ts'
 import type { SlotState } from './version/slot-state.ts'
 import { slotStatesOf, statesOfSlots } from './version/slot-state.ts'
-import { slotInTheWay } from './yield-room.ts'
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the

@@ -7,29 +7,21 @@
 //
 // The successors of all such clients must be prepared, so that none stops for a version that cannot follow. A client
 // whose dependency works is never stopped, because its old version may not fit again if the release fails.
-//
-// update.ts gives an extra turn to the slot whose room is needed, so that this slot gets a successor.
 
 import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
 import { isStarted, isWaitingVersion, mayRun, type Task } from '../object/task.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
-import { findWait, findWaits } from './dependencies.ts'
+import { findWaits } from './dependencies.ts'
 import { mayResume } from './global.ts'
 import { putTask } from './new-tasks.ts'
-import { type Need, roomNeededFrom, waitingForRoomOf, waitsFor } from './room-order.ts'
-import {
-  hasEverStarted,
-  isActive,
-  putShutdown,
-  slotsOf,
-  type TaskSlot,
-  unendedOf,
-} from './slots.ts'
+import { type Need, waitsFor } from './room-order.ts'
+import { needsOf } from './room-turn.ts'
+import { hasEverStarted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { deployedAtMs, failureOf } from './version/failure.ts'
 import { serviceOn } from './version/node-version.ts'
-import { isRefused, isShrinking, roomCheckMs, slotOf } from './version/obstacle.ts'
+import { isRefused, roomCheckMs, slotOf } from './version/obstacle.ts'
 
 export function yieldRoom(pass: ControlPass, service: Service): void {
   resumeReplicas(pass, service)
@@ -68,33 +60,6 @@ function canStop({ active }: TaskSlot): boolean {
   // The room of a stopped task is free immediately, although its node may be about to start it.
   const isLaunching = older.some((old) => mayRun(old) && !isStarted(old))
   return successor?.status.state === 'ready' && isWaitingVersion(successor) && !isLaunching
-}
-
-/** Returns the key of a slot that must have its turn next, because the slots that have a place wait for a service that needs its room. */
-export function slotInTheWay(pass: ControlPass, service: Service): string | undefined {
-  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
-  // Two updates that take the nodes in different orders may each wait for the room of the other.
-  const mayBeCrossed = tasks.some(isRefused) && tasks.some((task) => isShrinking(task, service))
-  const crossed = (mayBeCrossed ? waitingForRoomOf(pass, service) : [])
-    .flatMap(({ room }) => room.awaited)
-    .filter(({ slot }) => slot.active.some((task) => tasks.includes(task)))
-  const slots = [...needsOf(pass, service), ...crossed].map(({ slot }) => slot)
-  return (slots.find(({ active }) => active.some((task) => !isDirty(service, task))) ?? slots[0])
-    ?.key
-}
-
-/** Returns the room that the dependencies need from a service whose new version is waiting. */
-function needsOf(pass: ControlPass, service: Service): readonly Need[] {
-  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
-  const waiting = tasks.filter((task) => task.hold !== undefined && !isDirty(service, task))
-  if (waiting.length === 0 || !tasks.some((task) => isShrinking(task, service))) return []
-  // The tasks of an indirect dependency start no pass for this service.
-  pass.wake(pass.draft.nowMs + roomCheckMs)
-  if (!waiting.some(({ hold, nodeId }) => hold && findWait(pass, service, hold.isAgain, nodeId)))
-    return []
-  return roomNeededFrom(pass, service).filter(({ slot }) =>
-    slot.active.some((task) => tasks.includes(task)),
-  )
 }
 
 /** Reports whether the task is the first attempt to replace a server that is failing or has stopped. */
