@@ -5,21 +5,34 @@ import type { Service } from '../object/service.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { type Need, roomNeededFrom, waitingForRoomOf } from './room-order.ts'
-import { isActive, unendedOf } from './slots.ts'
+import { isActive, type TaskSlot, unendedOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { isRefused, isShrinking, roomCheckMs } from './version/obstacle.ts'
+import { type AwaitedSlot, isRefused, isShrinking, roomCheckMs } from './version/obstacle.ts'
+import { type SlotState, slotStatesOf } from './version/slot-state.ts'
 
 /** Returns the key of a slot that must have its turn next. */
 export function slotInTheWay(pass: ControlPass, service: Service): string | undefined {
-  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
-  // Two updates that take the nodes in different orders may each wait for the room of the other.
-  const mayBeCrossed = tasks.some(isRefused) && tasks.some((task) => isShrinking(task, service))
-  const crossed = (mayBeCrossed ? waitingForRoomOf(pass, service) : [])
-    .flatMap(({ room }) => room.awaited)
-    .filter(({ slot }) => slot.active.some((task) => tasks.includes(task)))
-  const slots = [...needsOf(pass, service), ...crossed].map(({ slot }) => slot)
+  const slots = [...needsOf(pass, service), ...crossedOf(pass, service)].map(({ slot }) => slot)
   return (slots.find(({ active }) => active.some((task) => !isDirty(service, task))) ?? slots[0])
     ?.key
+}
+
+/** Returns the slots whose room other updates await, while this update itself waits for room. */
+function crossedOf(pass: ControlPass, service: Service): readonly AwaitedSlot[] {
+  const { draft } = pass
+  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
+  if (!tasks.some(isRefused) || !tasks.some((task) => isShrinking(task, service))) return []
+  const states = slotStatesOf(draft, service, draft.nowMs)
+  const awaitsRoom = (state: SlotState): boolean =>
+    state.type === 'blocked' && state.obstacle.type === 'room' && state.obstacle.awaited.length > 0
+  if (!states.some(awaitsRoom)) return []
+  // Otherwise, one extra turn would follow the other, regardless of the update's delay.
+  const isTrying = states.some(({ type }) => type === 'starting' || type === 'watching')
+  const mayMove = ({ active }: TaskSlot): boolean =>
+    !isTrying || active.some((task) => !isDirty(service, task))
+  return waitingForRoomOf(pass, service)
+    .flatMap(({ room }) => room.awaited)
+    .filter(({ slot }) => slot.active.some((task) => tasks.includes(task)) && mayMove(slot))
 }
 
 /** Returns the room that the dependencies need from a service whose new version is waiting. */
