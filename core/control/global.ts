@@ -141,8 +141,9 @@ function findInterrupted(
     tasks.some((other) => other.status.runningSinceMs && other.status.atMs > status.atMs)
   const last = tasks.findLast((task) => hasEverStarted(task) && !isOutlived(task))
   if (last === undefined || !isDirty(service, last)) return undefined
-  // The operator may have stopped the service in order to convert its data for the new version.
-  if (last.specVersion < (service.changedWhileStopped ?? 0)) return undefined
+  // yield-room.ts decides when a version returns that has stopped for a dependency.
+  if (tasks.findLast(({ specVersion }) => specVersion === last.specVersion)?.hasYielded)
+    return undefined
   if (active.some(({ specVersion }) => specVersion <= last.specVersion)) return undefined
   const isSound = hasPassedTrial(service, last, draft.nowMs) || last.restarts?.hasProved
   if (!isSound && (isRolledBack(service) || hasCrashed(last) || last.restarts?.failures))
@@ -157,8 +158,6 @@ function findInterrupted(
     (state.obstacle.type !== 'download' || state.task.status.download !== undefined)
   // In a rollback, the operator does not expect the replaced version to start.
   if (!isStuck && (!isWaiting || isRolledBack(service))) return undefined
-  // The dependency may still need the room of a second client, and then has yet to take that of this one.
-  if (!isStuck && tasks.slice(tasks.indexOf(last)).some((task) => task.hasYielded)) return undefined
   // A task that found no place is stopped again, and must not be created without end.
   const isRefusedBefore = tasks
     .slice(tasks.indexOf(last) + 1)
@@ -175,6 +174,8 @@ function findInterrupted(
 export function mayResume(draft: Draft, service: Service, task: Task, node: Node): boolean {
   const again = { ...task, desiredState: 'ready' } as const
   return (
+    // The operator may have stopped the service in order to convert its data for the new version.
+    task.specVersion >= (service.changedWhileStopped ?? 0) &&
     isEligible(draft, forTask(usageOf(draft, node), again), again) &&
     lostPartOf(draft, service, task) === undefined &&
     decideRestart(task, draft.nowMs).isAllowed

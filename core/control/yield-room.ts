@@ -10,7 +10,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
-import { isStarted, isWaitingVersion, mayRun, type Task } from '../object/task.ts'
+import { isPrevented, isStarted, isWaitingVersion, mayRun, type Task } from '../object/task.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { findWaits } from './dependencies.ts'
 import { mayResume } from './global.ts'
@@ -19,12 +19,13 @@ import { type Need, waitsFor } from './room-order.ts'
 import { needsOf } from './room-turn.ts'
 import { hasEverStarted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { deployedAtMs, failureOf } from './version/failure.ts'
+import { retryAtMs } from './update-settings.ts'
+import { deployedAtMs, failureOf, hasCrashed } from './version/failure.ts'
 import { serviceOn } from './version/node-version.ts'
 import { isRefused, roomCheckMs, slotOf } from './version/obstacle.ts'
 
 export function yieldRoom(pass: ControlPass, service: Service): void {
-  resumeReplicas(pass, service)
+  resumeYielded(pass, service)
   const needs = needsOf(pass, service).filter(({ task }) => isRepair(pass, task))
   const repaired = new Set(needs.map(({ task }) => task.serviceName))
   for (const { slot, holders, nodeId } of needs) {
@@ -35,14 +36,10 @@ export function yieldRoom(pass: ControlPass, service: Service): void {
   }
 }
 
-/** Restarts the old version of a replica if the repair has not used its room. global.ts does that for a node. */
-function resumeReplicas(pass: ControlPass, service: Service): void {
+/** Restarts the old version if the repair has not used its room, and will not try again. */
+function resumeYielded(pass: ControlPass, service: Service): void {
   const { draft } = pass
-  if (service.spec.mode.type !== 'replicated') return
-  // The scheduler has yet to see a task of this pass, and a repair may wait for a second client.
-  const wantsRoom = (task: Task): boolean =>
-    waitsFor(draft, service, task.serviceName) &&
-    (task.version === draft.index || (isRefused(task) && isRepair(pass, task)))
+  if (!tasksIn(pass, service).some(({ hasYielded }) => hasYielded)) return
   for (const { tasks, active } of slotsOf(tasksIn(pass, service))) {
     const old = tasks.findLast(({ hasYielded }) => hasYielded)
     if (old === undefined || !isDirty(service, old) || !active.every(isWaitingVersion)) continue
@@ -50,9 +47,24 @@ function resumeReplicas(pass: ControlPass, service: Service): void {
     if (later.some((each) => each.specVersion === old.specVersion || hasEverStarted(each))) continue
     pass.wake(draft.nowMs + roomCheckMs)
     const node = draft.get('node', old.nodeId ?? '')
-    if (node && !draft.pendingTasks().some(wantsRoom) && mayResume(draft, service, old, node))
+    if (node && !isRoomWanted(pass, service, node.id) && mayResume(draft, service, old, node))
       putTask(pass, service, { slot: old, desiredState: 'ready', from: old })
   }
+}
+
+/** Reports whether a dependency of the service is about to take room on the node. */
+function isRoomWanted(pass: ControlPass, service: Service, nodeId: NodeId): boolean {
+  const { draft } = pass
+  // The scheduler has yet to see a task of this pass, and a repair may wait for a second client.
+  const pending = draft
+    .pendingTasks()
+    .filter((task) => (task.nodeId ?? nodeId) === nodeId)
+    .filter((task) => task.version === draft.index || (isRefused(task) && isRepair(pass, task)))
+  // A full disk ends an attempt, and the next one follows within seconds.
+  const prevented = draft
+    .tasksOfNode(nodeId)
+    .filter((task) => isPrevented(task.status) && draft.nowMs < retryAtMs([task]) + roomCheckMs)
+  return [...pending, ...prevented].some((task) => waitsFor(draft, service, task.serviceName))
 }
 
 function canStop({ active }: TaskSlot): boolean {
@@ -68,10 +80,10 @@ function isRepair({ draft }: ControlPass, task: Task): boolean {
   const [older] = slotsOf(tasks.filter((each) => each.specVersion < task.specVersion))
   if (task.jobIteration !== undefined || older === undefined) return false
   // Each further attempt would stop the client again.
-  const hasFailed = ({ specVersion, createdAtMs, status: { state } }: Task): boolean =>
-    specVersion === task.specVersion &&
-    createdAtMs >= deployedAtMs(draft, task) &&
-    (state === 'failed' || state === 'rejected')
+  const hasFailed = (each: Task): boolean =>
+    each.specVersion === task.specVersion &&
+    each.createdAtMs >= deployedAtMs(draft, task) &&
+    hasCrashed(each)
   const hasStopped = older.active.length === 0 && older.tasks.at(-1)?.status.state !== 'complete'
   return (hasStopped || failureOf(older, draft.nowMs) !== undefined) && !tasks.some(hasFailed)
 }

@@ -3,6 +3,7 @@
 import t from 'tap'
 import { restartAfterLabel } from '../../../core/object/dependency.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { spec as specOf } from '../machine/support/one-service.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, Shops, withLabels, withUpdate } from './support/shops.ts'
 import type { Entry, Services } from './support/site.ts'
@@ -169,6 +170,25 @@ for (const [kind, adapt] of [
       t.equal(site.run(400).versions(), '2', 'a repeated deployment is another attempt')
     })
 
+    t.test(`a ${client} client stays stopped while a full disk delays the repair`, async (t) => {
+      const files = ({ db, web }: Services) => ({ db: going(db), web: modeOf(web) })
+      const site = withFailingDatabase(files(oldPair), 'sick', 'a')
+      const freedAtMs = site.cluster.nowMs + 120_000
+      site.cluster.isDiskFull = (_node, { serviceName, spec }) =>
+        serviceName === 'shop_db' &&
+        spec.container.image.endsWith('_2') &&
+        site.cluster.nowMs < freedAtMs
+      site.deploy(files(newPair))
+      t.same(
+        site
+          .run(300)
+          .takeStarts()
+          .filter((each) => /web/.test(each)),
+        ['a web 2'],
+      )
+      t.equal(site.versions('db'), '2')
+    })
+
     t.test(`a ${client} client does not stop for a program that has succeeded`, async (t) => {
       const files = (version: number, sizeGiB: number): Services => {
         const { image, task } = job(version, sizeGiB)
@@ -222,3 +242,30 @@ for (const [kind, adapt] of [
     })
   }
 }
+
+t.test('a node that lacks room does not let an update exceed its parallelism', async (t) => {
+  const sized = (version: number, sizeGiB: number, more = {}): Entry => {
+    const entry = everywhere(`well:1000_${version}`)
+    const resources = { reservations: { memoryBytes: sizeGiB * 2 ** 30, nanoCpus: 0, ...more } }
+    return { ...entry, task: { ...entry.task, resources } }
+  }
+  const placement = { constraints: ['node.role==worker', 'node.id!=a'] }
+  const files = (version: number, dbGiB: number, webGiB: number): Services => {
+    const db = sized(version, dbGiB)
+    const web = sized(version, webGiB, { nanoCpus: (version - 1) * 1e9 })
+    return {
+      db: withUpdate({ ...db, task: { ...db.task, placement } }, { parallelism: 0 }),
+      web: withUpdate(web, { parallelism: 1, delayNs: 60e9 }),
+    }
+  }
+  const site = new Shops('abcd').settle(files(1, 3, 5))
+  const { nanoCpus } = site.cluster.view.get('node', 'a').description.resources
+  const task = {
+    placement: { constraints: ['node.id==a'] },
+    resources: { reservations: { nanoCpus } },
+  }
+  site.cluster.submit({ type: 'service.create', spec: specOf('good', task, { name: 'other' }) })
+  site.run(5).deploy(files(2, 4, 4))
+  t.equal(site.run(30).versions(), '1 2 1 1')
+  t.equal(site.run(200).versions(), '1 2 2 2')
+})
