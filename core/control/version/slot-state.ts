@@ -77,6 +77,8 @@ export const downloadMsMax = 2 * minuteMs
 
 /** Other nodes go on after a node has waited this long for a dependency to start or to complete. */
 export const startMsMax = 10 * minuteMs
+/** The update of a third service may still free the room within this time. */
+const finalCircleMs = 30_000
 
 /** The first row that applies decides. */
 const table: readonly ((subject: Subject) => Phase | undefined)[] = [
@@ -356,7 +358,12 @@ function followWaits(
     // If a service has the room of its dependency, room-order.ts ends the circle once an old version serves.
     const mayEnd = waiting.some(({ obstacle }) => obstacle.type !== state.obstacle.type)
     const sinceMs = waiting.reduce((ms, { task }) => Math.max(ms, task.status.atMs), -Infinity)
-    excusedAtMs = Math.min(excusedAtMs, mayEnd ? sinceMs + startMsMax : -Infinity)
+    // A job or a new service has no old version, so only the operator can end its circle.
+    const isFinal = waiting.some(
+      ({ obstacle, slot }) => obstacle.type === 'room' && !slot.tasks.some(hasEverStarted),
+    )
+    const waitMs = isFinal ? finalCircleMs : startMsMax
+    excusedAtMs = Math.min(excusedAtMs, mayEnd ? sinceMs + waitMs : -Infinity)
   }
   const isUnfit = state.obstacle.type === 'room' && excusedAtMs === -Infinity
   return { ...state, excusedAtMs, obstacle: isUnfit ? { type: 'unfit' } : state.obstacle }

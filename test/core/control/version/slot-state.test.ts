@@ -968,9 +968,20 @@ t.test('on a box, other waits of the service that has the room still count', asy
     'a second dependency that crashes',
   )
   t.same(
-    [599, 600].map((age) => stateWith('first:healthy', [between, aged(held(between), age)])),
+    [599, 600].map((age) =>
+      stateWith('first:healthy', [
+        between,
+        aged(held(between), age),
+        running(needing(oldOf(database), 1), 99),
+      ]),
+    ),
     ['blocked room', 'blocked room excused'],
     'a circle that has lasted for ten minutes',
+  )
+  t.same(
+    [29, 30].map((age) => stateWith('first:healthy', [between, aged(held(between), age)])),
+    ['blocked room', 'blocked room excused'],
+    'a circle whose dependency has no old version',
   )
 })
 
