@@ -1,14 +1,16 @@
 // Waits for the leader's verdict on the deployment of a fleet, and shows the fleet's summary meanwhile.
 
+import { equal } from '../../../core/base/equal.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { FleetJson } from '../../../core/status/fleet-json.ts'
 import { formatCount, formatNames } from '../../../core/status/wording.ts'
+import type { TaskJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { progressWriter, writeContinuing } from '../output/progress-lines.ts'
-import { hasFailedSince, oldestFirst } from '../services/obstacles.ts'
+import { hasFailedSince, isFailure, oldestFirst } from '../services/obstacles.ts'
 import type { WaitOptions, WaitResult } from '../services/progress.ts'
 import { absenceText } from '../services/progress.ts'
 import { readLastSnapshots } from '../services/service-snapshots.ts'
@@ -103,7 +105,7 @@ export async function waitOnFleet(
     ending = await wait()
   } while (ending === 'timeout' && hasAdmitted && !isBrief)
   if (ending === 'interrupted') writeContinuing(write, `agent stack nodes ${stack}`)
-  else await explainTasks(context, deployment, startMs)
+  else await explainTasks(context, deployment, startMs, fleet)
   if (ending === 'timeout' && !isBrief)
     error = `stack ${stack} was not ready within ${flags.text('timeout')}, and continues in the background: run "agent stack nodes ${stack}"`
   for (const warning of fleet ? warningsOf(fleet, isRollback) : []) writeWarning(io, warning)
@@ -131,11 +133,20 @@ async function explainTasks(
   { api, io }: CommandContext,
   { ids }: FleetDeployment,
   startMs: number,
+  fleet: FleetJson | undefined,
 ): Promise<void> {
+  const current = new Set(fleet?.Nodes.flatMap(({ ID, State }) => (State === 'current' ? ID : [])))
   const explain = taskExplainer(api, (text) => writeLine(io.stderr, text))
   for (const { service, tasks } of (await readLastSnapshots(api, ids)).values()) {
     const name = service.Spec?.Name ?? service.ID
-    const failed = oldestFirst(tasks).findLast((task) => hasFailedSince(task, startMs))
+    const sorted = oldestFirst(tasks)
+    // The old version may have gone on crashing until the release repaired it.
+    const working = new Map(
+      sorted.filter((task) => !isFailure(task)).map((task) => [task.NodeID, task.Spec]),
+    )
+    const isRepaired = ({ NodeID = '', Spec }: TaskJson): boolean =>
+      current.has(NodeID) && !equal(Spec, working.get(NodeID) ?? Spec)
+    const failed = sorted.findLast((task) => hasFailedSince(task, startMs) && !isRepaired(task))
     const [port] = tasks.flatMap(({ Status }) => Status?.PortWarnings ?? [])
     if (failed !== undefined) await explain(name, failed, true)
     else if (port !== undefined) writeWarning(io, `${name}: ${port}`)

@@ -30,7 +30,7 @@ t.test('a failed box that has gone offline causes only a warning', async (t) => 
 })
 
 /** Deploys a new secret for the box b, and waits for that deployment in virtual time. */
-async function deploySecret(value: string, timeout: string) {
+async function deploySecret(value: string, timeout: string, tasks: readonly object[] = []) {
   const sites = opened()
   const { cluster } = sites
   sites.deploy(app(), sites.values({ ...first, b: value }))
@@ -49,13 +49,16 @@ async function deploySecret(value: string, timeout: string) {
     sleep: async (ms: number) => cluster.advance(ms),
   }
   const get = async (path: string) => {
+    if (path === '/services') return [{ ID: 'web', Spec: { Name: 'web' } }]
+    if (path === '/tasks') return tasks
+    if (path === '/nodes') return []
     if (path.endsWith('nodes')) return sites.fleet
     return path.endsWith('history')
       ? formatHistory(cluster.view, sites.history, { shown: String })
       : []
   }
   const context = { flags: { text: () => timeout }, io, api: { get } }
-  const { errors } = await waitOnFleet(context, { stack: 'shop', revision: 2, ids: [] }, {})
+  const { errors } = await waitOnFleet(context, { stack: 'shop', revision: 2, ids: ['web'] }, {})
   return { error: errors.join(), output, mounted: sites.mounted() }
 }
 
@@ -70,3 +73,16 @@ for (const [what, value, timeout, expected] of [
     t.match(await deploySecret(value, timeout), expected)
   })
 }
+
+t.test('a deployment does not report a failure of the version that it has repaired', async (t) => {
+  const task = (State: string, Image: string) => ({
+    ServiceID: 'web',
+    NodeID: 'a',
+    Spec: { ContainerSpec: { Image } },
+    Status: { State, Err: 'no image', Timestamp: '2100-01-01T00:00:00Z' },
+  })
+  const outputAfter = async (image: string) =>
+    (await deploySecret('b2', '', [task('rejected', image), task('running', 'new')])).output
+  t.notMatch(await outputAfter('old'), /has failed/)
+  t.match(await outputAfter('new'), /has failed/)
+})
