@@ -3,9 +3,11 @@
 
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { attendanceOf, hasNodes, isAwaitingNodes } from '../control/absence.ts'
+import { isDirty } from '../control/task-change.ts'
 import { isHalted, isUnderWay } from '../control/update-settings.ts'
 import { isEarlierFailure, reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
+import { isRefused } from '../control/version/obstacle.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
 import { isProof, slotStatesOf } from '../control/version/slot-state.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
@@ -14,6 +16,7 @@ import type { Service } from '../object/service.ts'
 import { isGlobal } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { isStarted } from '../object/task.ts'
+import { withoutLossAdvice } from '../object/update-message.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { placeOf } from '../store/task-place.ts'
@@ -57,7 +60,7 @@ export function judgeService(
   if (type === 'failed') {
     const blamed = states.flatMap((state) => blamedTaskOf(state) ?? [])
     const [task] = blamed.length > 0 || judged.some(isLate) ? blamed : failed
-    return { type, reason: task ? reasonOf(task) : lateText(service, timeoutMs) }
+    return { type, reason: task ? reasonOf(task) : lateText(view, service, timeoutMs) }
   }
   const hasProof = states.some(isProof)
   if (!hasProof && isAwaitingNodes(view, service)) return { type: 'absent' }
@@ -90,8 +93,14 @@ function stuckSinceMs(state: SlotState): number {
   return slot.number > 0 && isLasting ? (state.tries[0] ?? task).createdAtMs : Infinity
 }
 
-export function lateText({ spec }: Service, timeoutMs: number): string {
-  return `${spec.name}: it was not ready within ${formatDuration(timeoutMs * nsPerMs)}`
+/** A rollback removes the task that has found no node, so the text keeps the scheduler's explanation. */
+export function lateText(view: View, service: Service, timeoutMs: number): string {
+  const refused = view
+    .tasksOfService(service.id)
+    .find((task) => isRefused(task) && !isDirty(service, task))
+  const cause =
+    refused && `${placeOf(view, refused)}: ${withoutLossAdvice(refused.status.error ?? '')}`
+  return `${service.spec.name}: it was not ready within ${formatDuration(timeoutMs * nsPerMs)}${cause ?? ''}`
 }
 
 /** Returns the verdict on a service whose update has paused or was rolled back. */

@@ -110,7 +110,7 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
       ...(isAltered && { isAltered }),
       ...(isAwaitingNodes && { isAwaitingNodes }),
     },
-    failure: failed?.reason ?? (late && lateText(late, timeoutMs)),
+    failure: failed?.reason ?? (late && lateText(draft, late, timeoutMs)),
   }
 }
 

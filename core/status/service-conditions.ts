@@ -399,6 +399,10 @@ function tasksWait(
   const current = [cause, ...choices].join(' ')
   const reason = parseTaskWait(current)
   const wait = [oneLine(current), ...ages].join(' ')
+  const hasYielded = waiting.some(
+    (slot) => slot.active.length === 1 && slot.tasks.at(-2)?.hasYielded,
+  )
+  const stop = hasYielded ? '. Its old version was stopped to make room for a dependency' : ''
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
   const sinceMs = tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity)
@@ -434,7 +438,7 @@ function tasksWait(
       ...head,
       subject,
       title: `${name} is pending`,
-      message: `${name} ${formatWait(wait)}`,
+      message: `${name} ${formatWait(wait)}${stop}`,
       ...(choices.length > 1 && {
         lines: [`${name} ${formatWait(cause)}`, ...splitChoices(formatChoices(choices)), ...ages],
       }),

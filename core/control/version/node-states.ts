@@ -3,7 +3,7 @@
 
 import { defined } from '../../base/defined.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
-import { hasLeft, type Node } from '../../object/node.ts'
+import { hasLeft, isAvailable, type Node } from '../../object/node.ts'
 import { isOnEachNode } from '../../object/node-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import { scheduleLabel } from '../../object/schedule.ts'
@@ -144,12 +144,14 @@ function deviationOf(
   const failure = 'failure' in state ? state.failure : undefined
   if (failure !== undefined) {
     const plan = mayFallBack(service) ? planFallback(view, offered, state, nowMs) : undefined
-    const fallback = fallbackOn(view, service, node.id)
-      ? ({ type: 'done' } as const)
-      : plan?.type === 'blocked'
-        ? plan
-        : undefined
-    const isCovered = state.isCovered || (fallback?.type === 'done' && node.status.state === 'down')
+    const hasNoRoom = isAvailable(node) && slot.active.length > 0 && slot.active.every(isRefused)
+    const outcome: FleetNode['fallback'] = hasNoRoom
+      ? { type: 'blocked', reason: 'its last good version no longer fits on the node' }
+      : { type: 'done' }
+    const blocked = plan?.type === 'blocked' ? plan : undefined
+    const fallback = fallbackOn(view, service, node.id) ? outcome : blocked
+    const isCovered =
+      (state.isCovered && !hasNoRoom) || (fallback?.type === 'done' && node.status.state === 'down')
     return {
       state: 'failed',
       reason: `${name}: ${outsideDataFailure(offered, failure.task) ?? reasonOfFailure(failure.task)}`,
@@ -174,19 +176,22 @@ function waitOf(
   { obstacle, excusedAtMs, task, tries }: Extract<SlotState, { readonly type: 'blocked' }>,
   nowMs: number,
 ): { readonly reason: string; readonly task: Task } | undefined {
-  const wait = parseTaskWait(task.status.error)
-  // A dependency without room does not know that the client has it.
-  const isInTheWay =
-    obstacle.type === 'dependency' &&
-    obstacle.awaited.some(({ slot }) => slot.active.some(isRefused))
-  if (isInTheWay && wait?.type === 'dependency' && wait.reason !== undefined)
+  // A dependency without room does not know that the client has it, so the client's text is the better one.
+  const others = 'awaited' in obstacle ? obstacle.awaited.flatMap(({ slot }) => slot.active) : []
+  if (isExplained(task) && others.some(isRefused))
     return { reason: `it ${task.status.error}`, task }
+  if (obstacle.type === 'room' && others.some(isExplained)) return undefined
   if (excusedAtMs > nowMs || obstacle.type === 'dependency') return undefined
   if (obstacle.type === 'download') return { reason: 'its image has not arrived yet', task }
   const cause = isRefused(task)
     ? task
     : (tries.findLast(({ status }) => isPrevented(status)) ?? task)
   return { reason: withoutTaskPrefix(cause.status.error ?? 'it cannot start'), task: cause }
+}
+
+function isExplained({ status }: Task): boolean {
+  const wait = parseTaskWait(status.error)
+  return wait?.type === 'dependency' && wait.reason !== undefined
 }
 
 /** Reports whether the service has rolled itself back, and so no longer has the spec of the current revision. */

@@ -210,6 +210,44 @@ for (const [kind, adapt] of [
     t.equal(site.versions(), '1')
   })
 
+  t.test(`on ${kind}, status says that a client has stopped for its dependency`, async (t) => {
+    const site = withFailingDatabase(oldPair, 'sick', 'a').fail('a db 2', 'well:300000')
+    site.deploy(newPair)
+    const { view, nowMs } = site.run(120).cluster
+    t.match(JSON.stringify(conditionsOf(view, { nowMs })), /old version was stopped to make room/)
+  })
+
+  const withJob = (version: number, sizeGiB: number): Services => ({
+    job: job(version, sizeGiB),
+    web: part(version, 5 - sizeGiB, 'shop_job:completed'),
+  })
+  const crowded = (boxes: string): Shops => {
+    const site = new Shops(boxes).settle(withJob(1, 0))
+    const resources = { reservations: { memoryBytes: 3 * 2 ** 30 } }
+    const task = { placement: { constraints: ['node.id==a'] }, resources }
+    site.cluster.submit({ type: 'service.create', spec: specOf('good', task, { name: 'other' }) })
+    return site.run(5)
+  }
+
+  t.test(`on ${kind}, a timeout names the room that a job has lacked`, async (t) => {
+    const site = crowded('a')
+    site.deploy(withJob(2, 1), { isGuarded: true, timeoutMs: 80_000 })
+    t.match(site.run(200).history.revisions[1].failure, /within 1m20s on a: .* reserves 1 GiB/)
+  })
+
+  t.test(`on ${kind}, a node on which a job needs its client's room stops no other`, async (t) => {
+    const site = crowded('ab')
+    site.deploy(withJob(2, 1), { isGuarded: true, timeoutMs: 80_000 })
+    t.same([site.run(200).versions(), site.history.good], ['1 2', 2])
+  })
+
+  if (kind === 'a box')
+    t.test('a box whose old version no longer fits is not said to have fallen back', async (t) => {
+      const site = withFailingDatabase(oldPair, 'sick', 'a').fail('a web 2')
+      site.deploy({ ...newPair, web: withUpdate(newPair.web, { failureAction: 'pause' }) })
+      t.match(site.run(200).fleet.Nodes[0], { Message: /no longer fits/, HasOutage: true })
+    })
+
   const stuck: Record<string, readonly [before: Services, after: Services]> = {
     'is new': [{ web: part(1, 5) }, newPair],
     'restarts its client': [
