@@ -317,12 +317,15 @@ function explainShortage(out: readonly NodeUsage[], task: Task): string {
   return `it reserves ${formatMemory(memoryBytes, Math.ceil)} of memory, but ${nodeName(byMemory.node)} has only ${formatMemory(byMemory.memoryBytesFree, Math.floor)} available. ${shortageAdvice(task, 'memory')}`
 }
 
-/** Another node does not help the task of a global service. */
-function shortageAdvice({ serviceLabels, slot }: Task, resource: 'cpu' | 'memory'): string {
+/** Another node does not help the task of a global service, or a task whose constraint names its node. */
+function shortageAdvice({ serviceLabels, slot, spec }: Task, resource: 'cpu' | 'memory'): string {
   const setting = serviceLabels[namespaceLabel]
     ? 'the reservation in the Compose file'
     : `--reserve-${resource}`
-  return `Reduce ${setting}${slot > 0 ? ' or add a node' : ''}`
+  const namesNode = parseConstraints(spec.placement?.constraints ?? []).some(
+    ({ key, operator }) => operator === '==' && /^node\.(id|hostname)$/i.test(key),
+  )
+  return `Reduce ${setting} or ${slot > 0 && !namesNode ? 'add a node' : 'make room on that node'}`
 }
 
 /**

@@ -148,6 +148,17 @@ t.test('each filter excludes nodes and explains why', async (t) => {
       want: 'no suitable node (insufficient resources on 1 node): it reserves 9 GiB of memory, but a has only 8 GiB available. Reduce the reservation in the Compose file or add a node',
     },
     {
+      name: 'too little memory on the node that a constraint names',
+      node: node('a'),
+      task: {
+        spec: {
+          resources: { reservations: { memoryBytes: 9 * gib } },
+          placement: { constraints: ['node.hostname==a'] },
+        },
+      },
+      want: 'no suitable node (insufficient resources on 1 node): it reserves 9 GiB of memory, but a has only 8 GiB available. Reduce --reserve-memory or make room on that node',
+    },
+    {
       name: 'too few CPUs',
       node: node('a'),
       task: { spec: { resources: { reservations: { memoryBytes: gib, nanoCpus: 4e9 } } } },

@@ -17,7 +17,10 @@ function pendingIn({ cluster: { view, nowMs } }: Shops) {
 
 t.test('the advice for a global service names the Compose file, and no further node', async (t) => {
   const pending = pendingIn(new Shops('a').settle(web(1, 900)))
-  t.match(pending?.message, /Reduce the reservation in the Compose file\.?$/)
+  t.match(
+    pending?.message,
+    /Reduce the reservation in the Compose file or make room on that node\.?$/,
+  )
   t.equal(pending?.help, undefined)
 })
 
