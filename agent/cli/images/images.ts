@@ -159,7 +159,12 @@ export async function loadImages({ api, flags, io }: CommandContext): Promise<un
     stream: io.streamFile(path === '' ? '-' : path),
     headers: { 'content-type': 'application/x-tar' },
   })
-  for await (const { stream = '' } of readProgress(answer.body)) io.stdout.write(stream)
+  let isEmpty = true
+  for await (const { stream = '' } of readProgress(answer.body)) {
+    isEmpty &&= stream === ''
+    io.stdout.write(stream)
+  }
+  if (isEmpty) writeWarning(io, 'The archive contains no image, so nothing was loaded.')
   return undefined
 }
 
