@@ -249,7 +249,7 @@ function refusalsOf(spec: ServiceSpec, around: Surroundings): readonly PlanRefus
   if (before !== undefined && before.mode.type !== spec.mode.type) {
     refuse(
       'deploy.mode',
-      `service mode change is not allowed (from ${before.mode.type} to ${spec.mode.type}); remove the service first with "agent service rm ${spec.name}"`,
+      `service mode change is not allowed (from ${before.mode.type} to ${spec.mode.type}); remove the service first with "agent service rm ${spec.name}", which stops it until you deploy again`,
     )
   }
   refuse(

@@ -93,7 +93,7 @@ export const nowFlag: Flag = {
 export const guardFlag: Flag = {
   name: 'rollback-on-failure',
   kind: 'bool',
-  help: 'Wait, and return the whole stack to its last good revision if a service fails or is not ready within --timeout (default: 10m)',
+  help: 'Wait, and return the whole stack to its last good revision if a service fails or is not ready within --timeout (default: 10m). A global service goes on without a node that is down or lacks room',
 }
 
 export const deployCommands: readonly CliCommand[] = [

@@ -486,7 +486,7 @@ t.test('nothing is created or pruned if a service would change its mode', async 
   const { err } = await send('services:\n  a: {image: a}\n  b: {image: a, deploy: {mode: global}}')
   t.equal(
     err,
-    'a.yml:3: services.b.deploy.mode: service mode change is not allowed (from replicated to global); remove the service first with "agent service rm shop_b"\n',
+    'a.yml:3: services.b.deploy.mode: service mode change is not allowed (from replicated to global); remove the service first with "agent service rm shop_b", which stops it until you deploy again\n',
   )
   t.strictSame(changes(server.requests), before)
 })
